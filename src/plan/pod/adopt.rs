@@ -67,6 +67,7 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
             view.lose(reported, now);
         } else {
             view.explain_ends(reported);
+            view.keep_start_times(reported, now);
             view.resume(reported);
         }
     }
@@ -89,6 +90,17 @@ fn reported_end(reported: &ContainerStatus) -> Option<&ContainerStateTerminated>
     let is_backing_off =
         state.waiting.as_ref().is_some_and(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff"));
     if is_backing_off { reported.last_state.as_ref()?.terminated.as_ref() } else { state.terminated.as_ref() }
+}
+
+/// The start time that a status has for the container `id`.
+fn reported_start(reported: &ContainerStatus, id: &str) -> Option<Timestamp> {
+    [&reported.state, &reported.last_state].into_iter().flatten().find_map(|state| {
+        let (owner, time) = match &state.terminated {
+            Some(end) => (&end.container_id, &end.started_at),
+            None => (&reported.container_id, &state.running.as_ref()?.started_at),
+        };
+        time.as_ref().filter(|_| owner.as_deref() == Some(id)).map(|time| Timestamp::from(time.0))
+    })
 }
 
 /// An eviction that the process before had begun.
@@ -130,6 +142,22 @@ impl ContainerView {
             if let Some(told) = told.iter().find(|told| told.container_id.as_ref() == Some(&end.printed_id)) {
                 end.reason = told.reason.clone().unwrap_or_default();
                 end.message = told.message.clone().unwrap_or_default();
+            }
+        }
+    }
+
+    /// Keeps `startedAt` as it was reported. That is the time of the runtime's response, which can be in a later second
+    /// than the runtime's own record.
+    fn keep_start_times(&mut self, reported: &ContainerStatus, now: Timestamp) {
+        let current = self.current.as_mut().and_then(|current| match &mut current.phase {
+            IncarnationPhase::Running { since } => Some((&current.printed_id, since)),
+            IncarnationPhase::Exited(end) => Some((&current.printed_id, end.started_at.as_mut()?)),
+            IncarnationPhase::Created => None,
+        });
+        let last = self.last.as_mut().and_then(|end| Some((&end.printed_id, end.started_at.as_mut()?)));
+        for (id, started_at) in current.into_iter().chain(last) {
+            if let Some(time) = reported_start(reported, id).filter(|time| *time <= now) {
+                *started_at = time.max(*started_at);
             }
         }
     }
@@ -288,6 +316,25 @@ mod tests {
             let observed = adopt(&pod, all, true, Timestamp(9));
             assert_eq!(observed.view("done").restarts_with_pod, expected, "{restarting} {stored} {image}");
         }
+    }
+
+    #[test]
+    fn adoption_keeps_the_reported_start_times() {
+        let status = json!({ "name": "a", "containerID": "r://1", "restartCount": 1,
+            "state": { "running": { "startedAt": "1970-01-01T00:00:02Z" } },
+            "lastState": { "terminated": { "containerID": "r://0", "exitCode": 1, "startedAt": "1970-01-01T00:00:01Z" } } });
+        let start_times = |attempt, now| {
+            let mut previous = found(attempt - 1, true);
+            let IncarnationPhase::Exited(end) = &mut previous.incarnation.phase else { unreachable!() };
+            end.started_at = Some(Timestamp(0));
+            let observed = adopt(&pod(status.clone()), vec![previous, found(attempt, false)], true, Timestamp(now));
+            let view = observed.view("a");
+            let IncarnationPhase::Running { since } = view.current.as_ref().unwrap().phase else { unreachable!() };
+            (view.last.as_ref().unwrap().started_at.unwrap().0, since.0)
+        };
+        assert_eq!(start_times(1, 9_000_000), (1_000_000, 2_000_000));
+        assert_eq!(start_times(2, 9_000_000), (2_000_000, 0), "the status does not have the newest container");
+        assert_eq!(start_times(1, 1_500_000), (1_000_000, 0), "a time in the future is ignored");
     }
 
     #[test]
