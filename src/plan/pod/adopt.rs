@@ -67,11 +67,16 @@ pub fn adopt(pod: &Pod, mut found: Vec<Found>, sandbox: bool, now: Timestamp) ->
             view.lose(reported, now);
         } else {
             view.explain_ends(reported);
-            view.keep_start_times(reported, now);
             view.resume(reported);
         }
     }
     observed.resume_restart_of_all(pod, &with_new_image);
+    // Only now, because the call above orders starts and exits by the runtime's times.
+    for (name, view) in &mut observed.containers {
+        if let Some(reported) = reported(pod, name) {
+            view.keep_start_times(reported, now);
+        }
+    }
     if !sandbox && observed.containers.values().any(|view| view.current.is_some()) {
         observed.sandbox_gone(pod, now);
     }
