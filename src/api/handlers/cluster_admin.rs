@@ -45,7 +45,6 @@ use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
 use shoal_registry::Registry;
 use shoal_registry::authz::{Authorizer, is_administrator};
-use shoal_registry::query::percent_decode;
 
 /// Lifetime of a token where the request names none.
 pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
@@ -327,9 +326,7 @@ fn unavailable() -> Status {
 }
 
 fn parse(method: &str, path: &str) -> Result<Ask, Status> {
-    let parts: Vec<String> =
-        path.split('/').filter(|part| !part.is_empty()).map(|part| percent_decode(part, false)).collect();
-    let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let ["shoal", "v1", rest @ ..] = parts.as_slice() else { return Err(Status::no_such_path()) };
     if let Some(route) = AccessRoute::parse(method, rest) {
         return Ok(Ask::Access(route));

@@ -44,8 +44,7 @@ pub async fn own_logs(
         return Err(Status::new(Reason::MethodNotAllowed, "logs support only read requests"));
     }
     let hold = streams.hold(&incoming)?;
-    let path = percent_decode(&incoming.path, false);
-    read(gateway, hold, "", path.trim_matches('/')).await
+    read(gateway, hold, "", incoming.path.trim_matches('/')).await
 }
 
 /// Streams `path` from `node`, or from this node if `node` is empty.

@@ -12,7 +12,7 @@ use shoal_registry::query::Query;
 pub struct Incoming {
     /// The HTTP method.
     pub method: Method,
-    /// The path, not decoded.
+    /// `RequestInfo::path`. A handler must not decode a non-resource path again.
     pub path: String,
     /// The query, not decoded.
     pub raw_query: String,

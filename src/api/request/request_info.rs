@@ -23,7 +23,8 @@ const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 pub struct RequestInfo {
     /// The Kubernetes verb of a resource request, or the lowercase method of another request. `other` for an unknown method.
     pub verb: &'static str,
-    /// The path, not decoded.
+    /// The one path that routing, authorization and the audit policy see. That of a well-formed non-resource request is
+    /// decoded. That of a resource request is as sent, for proxies: decisions use the decoded `resource` instead.
     pub path: String,
     /// `None` for a non-resource request.
     pub resource: Option<ResourceInfo>,
@@ -61,7 +62,9 @@ impl RequestInfo {
         let Some(mut resource) = ResourceInfo::parse(&mut segments) else {
             while segments.is_well_formed && segments.take().is_some() {}
             let is_well_formed = segments.is_well_formed && path.len() <= MAX_PATH_BYTES;
-            return Self { verb: method_verb(method), path: path.to_owned(), resource: None, is_well_formed };
+            // No decoded segment has a slash or a percent sign, so the result has no second reading.
+            let path = if is_well_formed { percent_decode(path, false) } else { path.to_owned() };
+            return Self { verb: method_verb(method), path, resource: None, is_well_formed };
         };
         let verb = resource.verb(method, query);
         if let ("list" | "watch", Some(selector)) = (verb, query.get("fieldSelector")) {

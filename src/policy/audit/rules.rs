@@ -166,8 +166,10 @@ impl GroupResources {
     }
 }
 
+/// The API server ignores a trailing slash, so a rule for a path also selects that spelling.
 fn matches_path(pattern: &str, path: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == path, |prefix| path.starts_with(prefix))
+    let is_equal = pattern == path || Some(pattern) == path.strip_suffix('/');
+    pattern.strip_suffix('*').map_or(is_equal, |prefix| path.starts_with(prefix))
 }
 
 fn allows(list: &[String], value: &str) -> bool {
