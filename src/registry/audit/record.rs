@@ -80,6 +80,7 @@ pub(super) struct LaterFields {
     /// The fields of `responseStatus` besides the code.
     failure: Vec<u8>,
     impersonated: Vec<u8>,
+    authentication: Vec<u8>,
     request_object: Vec<u8>,
     response_object: Vec<u8>,
     /// The last stage, if it is not `ResponseComplete`.
@@ -117,6 +118,13 @@ impl AuditRecord {
     /// Records the user that the sender impersonates.
     pub fn set_impersonated(&self, user: &Identity) {
         self.update(|_, fields| json::user(&mut fields.later.impersonated, user));
+    }
+
+    /// Records the verb that allowed a constrained impersonation.
+    pub fn set_impersonation_constraint(&self, verb: &str) {
+        self.update(|_, fields| {
+            fields.later.authentication = serde_json::json!({ "impersonationConstraint": verb }).to_string().into();
+        });
     }
 
     /// Records the result of authorization.
@@ -262,6 +270,7 @@ impl Shared {
         }
         for (name, value) in [
             ("impersonatedUser", &later.impersonated),
+            ("authenticationMetadata", &later.authentication),
             ("requestObject", &later.request_object),
             ("responseObject", &later.response_object),
         ] {

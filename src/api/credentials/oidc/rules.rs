@@ -299,15 +299,20 @@ fn compile_extra(env: &Env, mappings: &[ExtraMapping]) -> Result<Vec<(String, Pr
     Ok(compiled)
 }
 
-fn extra_key_problem(key: &str) -> Option<&'static str> {
+/// Whether `key` is a lowercase, domain-prefixed path.
+pub(crate) fn is_extra_key(key: &str) -> bool {
     let is_path_byte =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"/-._~%!$&'()*+,;=:".contains(&byte);
     let (domain, path) = key.split_once('/').unwrap_or((key, ""));
-    if !subdomain_name(domain).is_empty() || path.is_empty() || !path.bytes().all(is_path_byte) {
+    subdomain_name(domain).is_empty() && !path.is_empty() && path.bytes().all(is_path_byte)
+}
+
+fn extra_key_problem(key: &str) -> Option<&'static str> {
+    if !is_extra_key(key) {
         return Some("must be a lowercase domain-prefixed path (such as \"acme.io/foo\")");
     }
     // The cluster's own extras bind a credential to a pod or node.
-    let domain = format!(".{domain}");
+    let domain = format!(".{}", key.split('/').next().unwrap_or_default());
     let is_reserved = [".k8s.io", ".kubernetes.io"].iter().any(|reserved| domain.ends_with(reserved));
     is_reserved.then_some("k8s.io, kubernetes.io and their subdomains are reserved for Kubernetes use")
 }

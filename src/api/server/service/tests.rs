@@ -23,6 +23,7 @@ mod field_managers;
 mod filters;
 mod growth;
 mod guards;
+mod impersonation;
 mod lists;
 mod metrics_api;
 mod nodes;
@@ -202,6 +203,17 @@ impl TestApi {
         for name in ["kube-node-lease", "kube-public", "kube-system"] {
             self.ok("POST", "/api/v1/namespaces", json!({ "metadata": { "name": name } })).await;
         }
+    }
+
+    /// Binds `user` to a new ClusterRole with `rules`.
+    pub async fn bind_rules(&self, user: &str, rules: Value) {
+        let rbac = "/apis/rbac.authorization.k8s.io/v1";
+        let metadata = json!({ "generateName": "test-" });
+        let role = self.ok("POST", &format!("{rbac}/clusterroles"), json!({ "metadata": metadata, "rules": rules })).await;
+        let role = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role["metadata"]["name"] });
+        let binding = json!({ "metadata": metadata, "roleRef": role, "subjects": [{ "kind": "User", "name": user }] });
+        self.ok("POST", &format!("{rbac}/clusterrolebindings"), binding).await;
+        self.look();
     }
 
     /// Stops the API's clock at so many seconds after an origin.
