@@ -34,6 +34,7 @@ mod lifecycle;
 mod limit_range;
 mod lookup;
 pub mod metrics;
+mod mountable_secrets;
 mod node_certificates;
 mod node_restriction;
 mod node_taint;

@@ -63,7 +63,7 @@ impl TokenSource for AuthorizedTokens {
                 let _ = tokio::time::timeout(crate::control::CACHE_PATIENCE, cache.reached(store.revision())).await;
                 authz::check(&*self.authorizer, &request)?;
             }
-            self.tokens.make(&identity, (namespace, name), &body).await
+            self.tokens.make(&identity, &*self.authorizer, (namespace, name), &body).await
         };
         let issued = issue.await;
         record.unwrap_or_default().set_result(201, &issued);

@@ -3,7 +3,9 @@
 //! - `keys` has the signing keys, and `jwt` the format.
 //! - `bound` decides whether an object still keeps its tokens valid.
 //! - `authenticate` verifies tokens, `request` issues them, and `secret` writes them into Secrets.
+//! - `audience` limits the tokens that nodes get.
 
+mod audience;
 mod authenticate;
 mod bound;
 pub(crate) mod jwt;

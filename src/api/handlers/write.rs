@@ -197,7 +197,8 @@ impl WriteHandler<'_> {
             check_subresource(target.resource, subresource, &object, options.field_validation, &options.duplicates)?;
         ServiceAccountTokens::default_request(&mut object);
         warnings.extend(self.registry.admit_create(caller, &target, &mut object, &options).await?);
-        let issued = self.tokens.make(&caller.identity, (target.namespace, target.name), &object).await?;
+        let account = (target.namespace, target.name);
+        let issued = self.tokens.make(&caller.identity, self.authorizer, account, &object).await?;
         Ok(ApiResponse::created(Payload::Plain(issued.to_string().into())).warn(warnings))
     }
 }

@@ -9,6 +9,7 @@
 pub mod manifest;
 pub mod mirror_pod;
 pub mod set;
+pub mod standalone;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

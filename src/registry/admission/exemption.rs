@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use super::bypass::Bypass;
 use super::cluster_settings::is_cluster_admin;
-use super::request::AdmissionRequest;
+use super::request::{AdmissionRequest, Operation};
 use shoal_kube::resource::id;
 use shoal_plan::aggregation::API_SERVICE_CONTROLLER;
 use shoal_plan::cluster::settings;
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
+use shoal_plan::storage::volume_snapshot::SNAPSHOT_CONTENTS;
 use shoal_view::ObjectCache;
 
 /// The audit annotation of a request that used a bypass. Its value is the end of the bypass.
@@ -110,7 +111,10 @@ fn is_essential(request: &AdmissionRequest<'_>) -> bool {
     let identity = request.identity;
     if !identity.is_controller() {
         // The status of volumes, and the removal of pods that have stopped.
-        return identity.is_agent();
+        let is_volume =
+            matches!(request.resource.id, id::PERSISTENT_VOLUMES | id::PERSISTENT_VOLUME_CLAIMS | SNAPSHOT_CONTENTS);
+        let is_pod_removal = request.resource.id == id::PODS && request.operation == Operation::Delete;
+        return identity.is_agent() && (is_volume || is_pod_removal);
     }
     match identity.manager_name() {
         "endpoint-controller"

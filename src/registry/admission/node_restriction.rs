@@ -14,13 +14,13 @@ use super::request::{AdmissionRequest, Operation};
 use crate::authz::node::NODE_LEASES;
 use crate::errors::parse;
 use shoal_kube::Typed;
-use shoal_kube::json::{list, number, text};
+use shoal_kube::json::{at, list, number, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{CollectTree as _, IpRanges, ObjectKey, ResourceId};
 use shoal_plan::cluster::registration::initial::is_self_assignable;
 use shoal_plan::cluster::roles::CONTROL;
-use shoal_plan::references::References;
+use shoal_plan::pod::static_pod::standalone::needed_resource;
 use shoal_plan::storage::{local, volume_snapshot};
 use shoal_store::Op;
 
@@ -42,6 +42,7 @@ const BESIDE_POD_STATUS: &[&str] = &[
     "/metadata/finalizers",
     "/status/resourceClaimStatuses",
     "/status/extendedResourceClaimStatus",
+    "/status/nodeAllocatableResourceClaimStatuses",
 ];
 /// What a node leaves alone of a claim whose volume it grows.
 const BESIDE_EXPANSION: &[&str] = &[
@@ -203,11 +204,10 @@ fn mirror_pod(node: &str, request: &AdmissionRequest<'_>, pod: &Value) -> Result
             && text(owner, "/uid") == uid && owner.get("controller") == Some(&Value::Bool(true))
             && owner.get("blockOwnerDeletion") != Some(&Value::Bool(true)));
     demand(owned, || "a mirror pod must have its Node as its only owner".into())?;
-    let spec = Typed::from_value(pod.get("spec").unwrap_or(&Value::Null)).map_err(|error| error.to_string())?;
-    let names_nothing = References::of(&spec) == References::default();
-    demand(names_nothing, || {
-        "a mirror pod may not reference Secrets, ConfigMaps, PersistentVolumeClaims or a ServiceAccount".into()
-    })
+    match needed_resource(at(pod, "/spec")).map_err(|error| error.to_string())? {
+        Some(resource) => Err(format!("node {node:?} can not create pods that reference {resource}")),
+        None => Ok(()),
+    }
 }
 
 /// Labels decide which pods come to a node: it sets those that say what it is, and none of the others that Kubernetes has.

@@ -4,6 +4,7 @@
 use async_trait::async_trait;
 use serde_json::{Map, Value, json};
 
+use super::mountable_secrets;
 use super::plugin::{Admission, Reinvocation};
 use super::request::AdmissionRequest;
 use crate::errors::parse;
@@ -35,7 +36,25 @@ impl Admission for ServiceAccount {
     }
 
     fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
+        request.creates(id::PODS) || (request.resource.id == id::PODS && request.subresource == Some("ephemeralcontainers"))
+    }
+
+    fn mutates(&self, request: &AdmissionRequest<'_>) -> bool {
         request.creates(id::PODS)
+    }
+
+    async fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), Status> {
+        let key = ObjectKey::new(id::SERVICE_ACCOUNTS, request.namespace, text(pod, "/spec/serviceAccountName"));
+        let Some(record) = request.store.get(&key) else { return Ok(()) };
+        if !given(&record)?.limits_secrets {
+            return Ok(());
+        }
+        let account = parse(&record.value)?;
+        let checked = match request.subresource {
+            None => mountable_secrets::check_pod(&account, pod),
+            Some(_) => mountable_secrets::check_ephemeral_containers(&account, pod),
+        };
+        checked.map_err(|reason| request.forbidden(pod, &reason))
     }
 
     async fn mutate(
@@ -76,6 +95,7 @@ impl Admission for ServiceAccount {
 /// What an account gives to its pods, where they do not say otherwise.
 struct Given {
     token: bool,
+    limits_secrets: bool,
     /// To pull images with.
     pull_secrets: Option<Value>,
 }
@@ -87,12 +107,13 @@ fn given(account: &Record) -> Result<Given, Status> {
         let account = parse(&account.value)?;
         let token = account.get(AUTOMOUNT).and_then(Value::as_bool).unwrap_or(true);
         let secrets = account.get(SECRETS).filter(|secrets| secrets.is_array()).map(Value::to_string);
-        Ok(format!("{} {}", u8::from(token), secrets.unwrap_or_default()))
+        let limits_secrets = mountable_secrets::is_enforced(&account);
+        Ok(format!("{}{} {}", u8::from(token), u8::from(limits_secrets), secrets.unwrap_or_default()))
     };
     let found = account.decoded.field(SECRETS, read)?;
-    let (token, secrets) = found.split_once(' ').unwrap_or_default();
+    let (flags, secrets) = found.split_once(' ').unwrap_or_default();
     let pull_secrets = if secrets.is_empty() { None } else { Some(parse(secrets.as_bytes())?) };
-    Ok(Given { token: token == "1", pull_secrets })
+    Ok(Given { token: flags.starts_with('1'), limits_secrets: flags.ends_with('1'), pull_secrets })
 }
 
 /// Mounts the token, the certificate that the API is known by, and the namespace where every client library looks for them.

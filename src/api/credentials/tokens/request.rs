@@ -11,6 +11,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Cause, Status};
 use shoal_model::{ResourceId, Uid};
+use shoal_registry::authz::Authorizer;
 use shoal_registry::identity::Identity;
 use shoal_registry::parse;
 use shoal_registry::token_keys::MAX_TOKEN_LIFETIME;
@@ -34,11 +35,20 @@ impl ServiceAccountTokens {
     ///
     /// # Errors
     /// 404 where there is no such account, 422 for what cannot be asked for, 409 where what it is bound to is not there.
-    pub async fn make(&self, asker: &Identity, (namespace, name): (&str, &str), body: &Value) -> Result<Value, Status> {
+    pub async fn make(
+        &self,
+        asker: &Identity,
+        authorizer: &dyn Authorizer,
+        (namespace, name): (&str, &str),
+        body: &Value,
+    ) -> Result<Value, Status> {
         let seconds = at(body, "/spec/expirationSeconds").as_i64().unwrap_or(SECONDS);
         check(name, seconds)?;
         let account = self.bindable(id::SERVICE_ACCOUNTS, namespace, name).await?;
         let cluster = self.bound(asker, namespace, name, &account, at(body, "/spec/boundObjectRef")).await?;
+        if asker.node_name().is_some() {
+            self.check_node_audience(asker, authorizer, (namespace, name), body).await?;
+        }
         let asked = list(body, "/spec/audiences").iter().filter_map(Value::as_str).map(str::to_owned);
         let mut audiences: Vec<String> = asked.collect();
         if audiences.is_empty() {
@@ -135,7 +145,15 @@ impl ServiceAccountTokens {
     }
 
     /// An object, read.
-    async fn object(&self, resource: ResourceId, namespace: &str, name: &str) -> Result<Option<Value>, Status> {
+    pub(super) async fn object(
+        &self,
+        resource: ResourceId,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, Status> {
+        if name.is_empty() {
+            return Ok(None);
+        }
         self.find(resource, namespace, name).await?.map(|record| parse(&record.value)).transpose()
     }
 }

@@ -17,6 +17,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::ObjectKey;
 use shoal_plan::Command;
+use shoal_registry::authz::BuiltIn;
 use shoal_registry::identity::Identity;
 use shoal_registry::token_keys::MAX_TOKEN_LIFETIME;
 use shoal_registry::{Caller, parse};
@@ -134,7 +135,7 @@ impl ServiceAccountTokens {
     async fn token_for(&self, namespace: &str, account: &str, secret: &str) -> Result<String, Status> {
         let bound = json!({ "kind": "Secret", "apiVersion": "v1", "name": secret });
         let body = json!({ "spec": { "expirationSeconds": MAX_TOKEN_LIFETIME.as_secs(), "boundObjectRef": bound } });
-        let made = self.make(&Identity::controller("account-tokens"), (namespace, account), &body).await?;
+        let made = self.make(&Identity::controller("account-tokens"), &BuiltIn, (namespace, account), &body).await?;
         Ok(text(&made, "/status/token").to_owned())
     }
 

@@ -26,6 +26,7 @@ mod guards;
 mod impersonation;
 mod lists;
 mod metrics_api;
+mod mountable_secrets;
 mod nodes;
 mod objects;
 mod own_writers;

@@ -2,12 +2,11 @@
 
 use std::fmt::Write as _;
 
-use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
+use super::standalone::needed_resource;
 use super::{HASH, MIRROR, SOURCE, StaticPod, UID_DIGITS};
 use crate::cluster::fencing::{AT_MOST_ONE, FENCED};
-use crate::references::References;
 use crate::write::set_at;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{at, list, set, text};
@@ -15,17 +14,8 @@ use shoal_kube::kinds::SYSTEM_CLASSES;
 use shoal_kube::manifest::{Manifest, ParsedFile};
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::schema::{self, Fault};
-use shoal_kube::{Typed, default, no_effect, validate};
+use shoal_kube::{default, no_effect, validate};
 
-/// The sources of volumes and projections that need an API object, besides those that [`References`] finds.
-const API_SOURCES: [(&str, &str); 6] = [
-    ("csi", "csidrivers"),
-    ("glusterfs", "endpoints"),
-    ("azureFile", "secrets"),
-    ("serviceAccountToken", "serviceaccounts"),
-    ("clusterTrustBundle", "clustertrustbundles"),
-    ("podCertificate", "podcertificates"),
-];
 /// Maximum number of faults that one error lists.
 const MAX_FAULTS: usize = 5;
 
@@ -117,20 +107,7 @@ fn check_references(pod: &Value) -> Result<(), String> {
     if let Some(name) = [AT_MOST_ONE, FENCED].into_iter().find(|name| annotations.get(name).is_some()) {
         return Err(format!("static pods run without a quorum, so they may not have the annotation {name}"));
     }
-    let spec: PodSpec = Typed::from_value(at(pod, "/spec")).map_err(|error| error.to_string())?;
-    let found = References::of(&spec);
-    let named = [
-        (found.service_accounts.is_empty(), "serviceaccounts"),
-        (found.secrets.is_empty(), "secrets"),
-        (found.config_maps.is_empty(), "configmaps"),
-        (found.claims.is_empty(), "persistentvolumeclaims"),
-        (list(pod, "/spec/resourceClaims").is_empty(), "resourceclaims"),
-    ];
-    let named = named.into_iter().find(|(is_empty, _)| !is_empty).map(|(_, resource)| resource);
-    let volumes = list(pod, "/spec/volumes");
-    let mut sources = volumes.iter().chain(volumes.iter().flat_map(|volume| list(volume, "/projected/sources")));
-    let needed = sources.find_map(|source| API_SOURCES.into_iter().find(|(field, _)| source.get(field).is_some()));
-    match named.or(needed.map(|(_, resource)| resource)) {
+    match needed_resource(at(pod, "/spec")).map_err(|error| error.to_string())? {
         Some(resource) => Err(format!("static pods may not reference {resource}")),
         None => Ok(()),
     }

@@ -240,3 +240,62 @@ async fn a_name_alone_makes_nobody_a_part_of_the_cluster() {
         assert_eq!(api.raw(request, Some(identity.clone())).await.status(), code, "{identity:?}");
     }
 }
+
+#[tokio::test]
+async fn node_tokens_have_only_the_audiences_of_their_pod() {
+    let api = two_nodes().await;
+    for name in ["inline", "claimed", "unused"] {
+        let driver = json!({ "metadata": { "name": name }, "spec": { "tokenRequests": [{ "audience": name }] } });
+        api.ok("POST", "/apis/storage.k8s.io/v1/csidrivers", driver).await;
+    }
+    let size = json!({ "storage": "1Gi" });
+    let csi = json!({ "driver": "claimed", "volumeHandle": "h" });
+    let spec = json!({ "accessModes": ["ReadWriteOnce"], "capacity": size, "csi": csi });
+    api.ok("POST", "/api/v1/persistentvolumes", json!({ "metadata": { "name": "v" }, "spec": spec })).await;
+    let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": size }, "volumeName": "v" });
+    let claim = json!({ "metadata": { "name": "c" }, "spec": spec });
+    api.ok("POST", "/api/v1/namespaces/default/persistentvolumeclaims", claim).await;
+    let mut pod = bound("p", "n1", "own");
+    pod["spec"]["automountServiceAccountToken"] = false.into();
+    pod["spec"]["volumes"] = json!([
+        { "name": "a", "projected": { "sources": [{ "serviceAccountToken": { "path": "t", "audience": "projected" } }] } },
+        { "name": "b", "csi": { "driver": "inline" } },
+        { "name": "c", "persistentVolumeClaim": { "claimName": "c" } },
+    ]);
+    let uid = &api.ok("POST", PODS, pod).await["metadata"]["uid"];
+    let rule = json!({ "apiGroups": [""], "resources": ["granted"], "verbs": ["request-serviceaccounts-token-audience"] });
+    api.bind_rules("system:node:n1", json!([rule])).await;
+    for (may, audiences) in [
+        (true, &["projected"][..]),
+        (true, &["inline"]),
+        (true, &["claimed"]),
+        (true, &["granted"]),
+        (false, &["unused"]),
+        (false, &["projected", "inline"]),
+        (false, &[]),
+    ] {
+        let reference = json!({ "apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid });
+        let request = json!({ "spec": { "audiences": audiences, "boundObjectRef": reference } });
+        api.check(may, "POST", "/api/v1/namespaces/default/serviceaccounts/default/token", request).await;
+    }
+}
+
+#[tokio::test]
+async fn mirror_pods_have_only_volumes_that_need_no_object() {
+    let api = two_nodes().await;
+    let uid = &api.get("/api/v1/nodes/n1").await["metadata"]["uid"];
+    for (may, source, value) in [
+        (true, "hostPath", json!({ "path": "/a" })),
+        (false, "csi", json!({ "driver": "d" })),
+        (false, "glusterfs", json!({ "endpoints": "e", "path": "p" })),
+        (false, "projected", json!({ "sources": [{ "clusterTrustBundle": { "name": "b", "path": "p" } }] })),
+    ] {
+        let mut mirror = pod("m");
+        mirror["metadata"]["annotations"] = json!({ "kubernetes.io/config.mirror": "x" });
+        mirror["metadata"]["ownerReferences"] =
+            json!([{ "apiVersion": "v1", "kind": "Node", "name": "n1", "uid": uid, "controller": true }]);
+        mirror["spec"]["nodeName"] = "n1".into();
+        mirror["spec"]["volumes"] = json!([{ "name": "v", source: value }]);
+        api.check(may, "POST", &format!("{PODS}?dryRun=All"), mirror).await;
+    }
+}
