@@ -37,6 +37,8 @@ mod network_faults;
 mod node_deletion;
 mod outside;
 mod passthrough;
+#[cfg(test)]
+mod poison;
 mod policies;
 mod promotion;
 mod proxy_neighbours;

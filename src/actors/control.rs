@@ -3,11 +3,15 @@
 //!
 //! Rooms: `execution` how the commands of one plan are carried out; `host` the controllers that are placed on this node;
 //! `report` what they are doing; `leader_lease` the placements of those that are no planners.
+//! `guard`, `guarded` and `crash_reports` make controllers skip the objects that crash them.
 
 mod allocations;
 mod bindings;
 mod compute;
+pub mod crash_reports;
 mod execution;
+pub mod guard;
+mod guarded;
 pub mod host;
 pub mod leader_lease;
 pub mod report;
@@ -15,6 +19,7 @@ pub mod report;
 mod tests;
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,6 +35,8 @@ use self::bindings::Bindings;
 use self::compute::Computation;
 use self::execution::CommandResult;
 pub use self::execution::Execution;
+use self::guard::ControllerGuard;
+use self::guarded::Guarded;
 use self::report::ActorReport;
 use super::executor::Executor;
 use super::supervisor::Child;
@@ -84,6 +91,7 @@ pub struct Control {
     world: World,
     metrics: Metrics,
     report: Arc<ActorReport>,
+    guard: Arc<ControllerGuard>,
 }
 
 /// The actor. What changed is in the inbox, which is bounded; so is the number of plans that can end.
@@ -154,9 +162,10 @@ impl Control {
         executor: Arc<dyn Executor>,
         world: World,
         metrics: Metrics,
+        guard: Arc<ControllerGuard>,
     ) -> Arc<Self> {
         let identity = format!("system:controller:{}", controller.name());
-        Arc::new(Self { controller, identity, cache, executor, world, metrics, report: Arc::default() })
+        Arc::new(Self { controller, identity, cache, executor, world, metrics, report: Arc::default(), guard })
     }
 
     /// What it is doing.
@@ -173,6 +182,10 @@ impl Control {
             async move { Ok(Actor::spawn_linked(None, ControlActor, control, parent).await?.0.get_cell()) }.boxed()
         };
         Child::actor(name, Box::new(start))
+    }
+
+    fn guarded(&self) -> Guarded<'_> {
+        Guarded { controller: &*self.controller, guard: &self.guard }
     }
 
     async fn wait_to_see(&self, revision: Revision) {
@@ -284,11 +297,9 @@ impl State {
             }
         }
         let objects: Vec<_> = noted.iter().map(|change| &*change.object).collect();
-        for key in self.control.controller.wakes(&objects, &snapshot) {
-            self.queue.mark(key, 0, now);
-        }
+        self.control.guarded().wakes(objects, &snapshot, |key| self.queue.mark(key, 0, now));
         for change in noted {
-            for key in self.control.controller.marks(&change.object, &snapshot) {
+            for key in self.control.guarded().marks(&change.object, &snapshot) {
                 self.queue.mark(key, change.cause, now);
             }
         }
@@ -303,7 +314,7 @@ impl State {
         if self.is_paused() {
             return;
         }
-        let due = self.queue.take_due(self.control.world.clock.now(), self.room());
+        let due = self.queue.take_due(self.control.world.clock.now(), self.control.guarded().round_size(self.room()));
         if due.is_empty() {
             return;
         }
@@ -347,7 +358,11 @@ impl State {
         self.running.spawn(async move {
             let carried_out = async {
                 let notify = || drop(myself.cast(Message::SlowWebhook(key.clone())));
-                let execution = on_slow(pin!(execution::carry(&control, due, plan)), notify).await;
+                let object = control.cache.snapshot().get(&key).cloned();
+                let work = control.guarded().work(Some(&key), object.as_deref());
+                let mut writes = pin!(execution::carry(&control, due, plan));
+                let guarded = poll_fn(|context| control.guard.run(work, || writes.as_mut().poll(context)));
+                let execution = on_slow(pin!(guarded), notify).await;
                 control.wait_to_see(execution.revision).await;
                 execution
             };
@@ -397,7 +412,7 @@ impl State {
         if restore::in_progress(&snapshot) {
             return None;
         }
-        let mut plans = self.control.controller.reconcile_batch(keys, &snapshot, now, &mut self.rng);
+        let mut plans = self.control.guarded().reconcile(keys, &snapshot, now, &mut self.rng);
         if let Some(scope) = RestoreScope::in_progress(&snapshot) {
             let made = keys.iter().zip(&mut plans).filter_map(|(key, plan)| Some((key, plan.as_mut().ok()?)));
             for (_, plan) in made.filter(|(key, plan)| scope.pauses(key, plan, &snapshot)) {

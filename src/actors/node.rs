@@ -33,6 +33,8 @@ use super::agent::{Agent, AgentServices, ImagePuller, parts};
 use super::autoscaling::host::AutoscalerHost;
 use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::senders;
+use super::control::crash_reports::CrashReports;
+use super::control::guard::ControllerGuard;
 use super::control::host::{self, Host};
 use super::control::leader_lease::LeaderLease;
 use super::cluster::admission_status::AdmissionReports;
@@ -96,6 +98,8 @@ pub struct NodeParts {
     pub limits: RequestLimits,
     /// The other nodes; `None` for a node that is alone by design (the simulator's).
     pub mesh: Option<Mesh>,
+    /// Decides what the controllers may work on.
+    pub guard: Arc<ControllerGuard>,
 }
 
 /// What a node's own children are made with, besides those that every node has.
@@ -182,6 +186,7 @@ impl Node {
         let gateway = gateway(&parts, &doors);
         let service = Service::new(registry.clone(), gateway.clone(), authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
+        let placed_as = parts.mesh.as_ref().map(|_| &*parts.agent.name);
         let core = Core {
             service: service.clone(),
             sampler: doors.sampler.clone(),
@@ -197,14 +202,14 @@ impl Node {
             history: doors.history.clone(),
             issuer: LeaderLease::new(placement::ISSUER),
             placement: LeaderLease::new(placement::PLACEMENT),
-            autoscalers: AutoscalerHost::new(parts.mesh.as_ref().map(|_| &*parts.agent.name), &service, &cache, gateway),
+            autoscalers: AutoscalerHost::new(placed_as, &service, &cache, gateway, parts.guard.clone()),
         };
         let mut children = more(&core);
         core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
         children.extend([replica(&parts.store), followed::child(&cache, &parts.store, &doors)]);
         children.extend(control(&parts, controllers, &core));
         children.extend(super::autoscaling::horizontal::child(&core.autoscalers));
-        children.extend(super::aggregation::child(&service, &cache, parts.mesh.as_ref().map(|_| &*parts.agent.name)));
+        children.extend(super::aggregation::child(&service, &cache, placed_as));
         children.extend(agent_children(&doors, parts.mesh.as_ref()));
         let (root, tree) = Actor::spawn(None, Supervisor, (parts.world.tasks.clone(), children)).await?;
         let (end, ended) = watch::channel(false);
@@ -365,7 +370,8 @@ fn control(parts: &NodeParts, controllers: Vec<Arc<dyn plan::Controller>>, core:
     let Some(mesh) = &parts.mesh else {
         let executor: Arc<dyn Executor> = registry.clone();
         let control = |controller| {
-            Control::new(controller, cache.clone(), executor.clone(), parts.world.clone(), metrics.clone()).child()
+            let world = parts.world.clone();
+            Control::new(controller, cache.clone(), executor.clone(), world, metrics.clone(), parts.guard.clone()).child()
         };
         return controllers.into_iter().map(control).collect();
     };
@@ -381,8 +387,10 @@ fn control(parts: &NodeParts, controllers: Vec<Arc<dyn plan::Controller>>, core:
         world: parts.world.clone(),
         metrics,
         board,
+        guard: parts.guard.clone(),
     };
-    vec![Host::child(Arc::new(host))]
+    let crashes = CrashReports { guard: parts.guard.clone(), registry: registry.clone(), mesh: mesh.clone() };
+    crashes.child().into_iter().chain([Host::child(Arc::new(host))]).collect()
 }
 
 fn control_actors(parts: &NodeParts) -> Vec<Arc<dyn plan::Controller>> {

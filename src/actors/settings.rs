@@ -61,6 +61,8 @@ pub struct NodeSettings {
     pub acme: AcmeSettings,
     /// The `log` settings, for the edge process.
     pub edge_log: crate::edge_process::LogOptions,
+    /// `shoal up --no-controllers`. It is no setting, so that it cannot outlast the repair.
+    pub no_controllers: bool,
     /// Who else there is, and what they are told.
     pub mesh: MeshSettings,
     /// The quorum, the control actors, and what follows a node's death.

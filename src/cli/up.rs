@@ -35,8 +35,10 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
     // Whoever starts it may keep everything to themselves; what is private here says so itself.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let token = flags.join.token.clone();
+    let no_controllers = flags.no_controllers;
     let sources = sources(flags)?;
     let mut settings = Settings::load(&sources)?;
+    settings.node.no_controllers = no_controllers;
     logging::start(&settings.log)?;
     settings.node.edge_log =
         LogOptions { filter: settings.log.filter.clone(), is_json: settings.log.format == LogFormat::Json };

@@ -3,6 +3,7 @@
 //!
 //! - `scheduler`: places pods on nodes.
 //! - `preview`: runs the workload controllers on a copy of the cluster, for `shoal plan`.
+//! - `crashes`: decides which objects a controller skips, because they crashed it.
 //! - `kept`, `disruption`, `workload`: built-in objects, the `DisruptionTarget` condition, and pods from templates.
 
 pub mod admission_policy;
@@ -12,6 +13,7 @@ pub mod apps;
 pub mod batch;
 pub mod certificates;
 pub mod core;
+pub mod crashes;
 pub mod discovery;
 mod disruption;
 pub mod disruption_budget;

@@ -82,7 +82,8 @@ pub trait Controller: Send + Sync + 'static {
     }
 
     /// Plans several keys from one snapshot. Only a controller whose choices for one key depend on its choices for
-    /// another (the scheduler, the load balancer controller) does more than to take the keys one by one.
+    /// another (the scheduler, the load balancer controller) does more than to take the keys one by one. It gets
+    /// several keys only if it also overrides [`Controller::batch`] or [`Controller::needs_all_in_sight`].
     fn reconcile_batch(
         &self,
         keys: &[ObjectKey],

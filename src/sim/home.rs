@@ -165,6 +165,7 @@ impl Home {
             store: store.clone(),
             world,
             mesh: None,
+            guard: Arc::default(),
         };
         let node = Node::assemble_with(parts, |controller| plant(self.planted, controller), more)
             .await

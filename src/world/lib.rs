@@ -7,6 +7,7 @@
 extern crate self as shoal_world;
 
 pub mod clock;
+pub mod crash_note;
 pub mod directory;
 pub mod disk;
 pub mod entropy;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, Either, select};
 use tokio::sync::Notify;
 
+use crate::control::guard::ControllerGuard;
 use crate::executor::{Executor, Fenced};
 use crate::service::Service as Task;
 use crate::supervisor::Child;
@@ -45,6 +46,8 @@ pub struct AutoscalerHost {
     pub usage: Arc<UsageCollector>,
     /// Reaches the pages of every node.
     pub gateway: Arc<dyn NodeGateway>,
+    /// No loop runs if it is disabled.
+    pub guard: Arc<ControllerGuard>,
 }
 
 /// One epoch in which this node runs the autoscalers. The store rejects its writes once the next epoch has begun.
@@ -65,6 +68,7 @@ impl AutoscalerHost {
         service: &Service,
         cache: &Arc<ObjectCache>,
         gateway: Arc<dyn NodeGateway>,
+        guard: Arc<ControllerGuard>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: node.map(str::to_owned),
@@ -73,6 +77,7 @@ impl AutoscalerHost {
             aggregator: Arc::clone(&service.aggregator),
             usage: Arc::clone(&service.usage),
             gateway,
+            guard,
         })
     }
 
@@ -87,7 +92,7 @@ impl AutoscalerHost {
         let host = Arc::clone(self);
         let run = Arc::new(run);
         let start = move || Arc::clone(&host).run_terms(Arc::clone(&run));
-        (!self.registry.store().is_worker()).then(|| Task::child(name, start))
+        (!self.registry.store().is_worker() && !self.guard.is_disabled).then(|| Task::child(name, start))
     }
 
     async fn run_terms(self: Arc<Self>, run: Arc<AutoscalerLoop>) -> Result<(), TaskError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::feed::follower::Follower;
+use crate::control::guard::ControllerGuard;
 use crate::control::report::{Reports, Row};
 use crate::settings::LiveSettings;
 use shoal_kube::object::Object;
@@ -37,6 +38,8 @@ pub struct Quorum {
     pub mesh: Mesh,
     /// Placements.
     pub cache: Arc<ObjectCache>,
+    /// Knows the objects that controllers skip.
+    pub guard: Arc<ControllerGuard>,
     /// On a worker: whom it follows.
     pub follower: Option<Arc<Follower>>,
     /// This node's certificate.
@@ -79,6 +82,7 @@ impl Quorum {
             unreadable: self.unreadable(),
             alarms: self.store.alarms().into_iter().chain(self.clock_alarm()).collect(),
         };
+        report.alarms.extend(self.guard.alarms(&self.store).into_iter().take(MAX_NAMED));
         if self.store.lost().is_some() {
             report.forget_leader();
         }

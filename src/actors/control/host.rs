@@ -12,6 +12,7 @@ use futures::FutureExt;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::time::Instant;
 
+use super::guard::ControllerGuard;
 use super::leader_lease::LeaderLease;
 use super::report::Board;
 use super::{Control, ControlActor, Metrics};
@@ -48,6 +49,8 @@ pub struct HostServices {
     pub metrics: Metrics,
     /// What runs here, for whoever asks.
     pub board: Board,
+    /// Names the objects to skip.
+    pub guard: Arc<ControllerGuard>,
 }
 
 /// The actor.
@@ -190,13 +193,17 @@ impl HostState {
             self.parts.board.put(actor, epoch, 0, lease.report().clone());
             return lease.take(epoch);
         }
+        if self.parts.guard.is_disabled {
+            return;
+        }
         let Some(controller) = self.parts.controllers.iter().find(|one| one.name() == actor) else {
             tracing::warn!(actor, "this release does not have this controller");
             return;
         };
         let executor = self.parts.executor(actor, epoch);
-        let HostServices { cache, world, metrics, board, .. } = &*self.parts;
-        let control = Control::new(Arc::clone(controller), cache.clone(), executor, world.clone(), metrics.clone());
+        let HostServices { cache, world, metrics, board, guard, .. } = &*self.parts;
+        let control =
+            Control::new(controller.clone(), cache.clone(), executor, world.clone(), metrics.clone(), guard.clone());
         board.put(actor, epoch, hosted.history.failures(), control.report());
         hosted.since = Instant::now();
         match Actor::spawn_linked(None, ControlActor, control, myself.get_cell()).await {

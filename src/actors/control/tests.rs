@@ -151,7 +151,7 @@ async fn start_with(controller: Arc<dyn Controller>) -> (Arc<LateApi>, Metrics, 
     };
     let metrics = Metrics::default();
     let door = Arc::new(Door(Arc::clone(&api)));
-    let control = Control::new(controller, cache, door, world, metrics.clone());
+    let control = Control::new(controller, cache, door, world, metrics.clone(), Arc::default());
     let (actor, _) = Actor::spawn(None, ControlActor, control).await.unwrap();
     // The first look, at everything, finds nothing; what follows has a cause.
     api.cache.apply(&[], Revision(1));

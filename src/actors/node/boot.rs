@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use super::remembered::Remembered;
 use super::restart::Restarts;
 use super::{Node, NodeParts, joining, rejoin, remembered};
+use crate::control::guard::ControllerGuard;
 use crate::agent::ImagePuller;
 use crate::agent::parts::NodeSettings as AgentSettings;
 use crate::network::policies::GuardedNetwork;
@@ -253,6 +254,7 @@ fn parts(
             protobuf_cache: settings.api.protobuf_cache,
             ..RequestLimits::default()
         },
+        guard: ControllerGuard::open(&settings.data, settings.no_controllers, world.clock.clone()),
         store,
         world,
         mesh: Some(body.mesh.clone()),

@@ -19,6 +19,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::Value;
 
+pub(crate) use rules::is_extra_key;
 pub use self::issuer::Issuer;
 pub use self::rules::ClaimRules;
 pub use self::settings::OidcSettings;

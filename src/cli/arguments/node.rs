@@ -49,6 +49,9 @@ pub struct UpFlags {
     /// Override any setting, such as `--set store.history=2h` (repeatable)
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Serve the API and keep the pods, but run no scheduler, controller or autoscaler (for repairs)
+    #[arg(long)]
+    pub no_controllers: bool,
     /// Log filter, such as `debug` or `info,shoal::store=trace`
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,

@@ -19,6 +19,8 @@ const OWN_ENTRIES: &[&str] = &[
     "audit",
     "cluster-settings.json",
     "container-logs",
+    "controller-crash",
+    "controller-crashes.json",
     "deleted-logs",
     "device-plugins",
     "devices.json",

@@ -53,6 +53,9 @@ impl UpRequest {
             Failure::usage(text.trim_start_matches("error: ").trim_end()).context("invalid flags for `shoal up`")
         })?;
         let Command::Up(flags) = arguments.command else { return Ok(Self::default()) };
+        if flags.no_controllers {
+            return Err(Failure::usage("--no-controllers is only for repairs; stop the service and pass it to `shoal up`"));
+        }
         let token = flags.join.token.clone();
         let sources = up::sources(flags)?;
         let settings = sources.flags.iter().map(|(key, value)| (key.clone(), absolute(key, value, base))).collect();

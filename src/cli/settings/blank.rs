@@ -34,6 +34,7 @@ impl Settings {
             ingress: IngressSettings::default(),
             acme: Default::default(),
             edge_log: Default::default(),
+            no_controllers: false,
             registration: Default::default(),
             pod_security: Default::default(),
             mesh: MeshSettings {

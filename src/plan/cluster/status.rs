@@ -110,7 +110,7 @@ pub struct QuorumReport {
     pub actors: Vec<ActorSummary>,
     /// Objects that the responding node cannot decode.
     pub unreadable: UnreadableObjects,
-    /// Store and clock alarms.
+    /// Alarms of the store, the clock and the controllers.
     pub alarms: Vec<String>,
 }
 

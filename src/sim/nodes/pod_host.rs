@@ -117,6 +117,7 @@ impl PodHost {
             store,
             world,
             mesh: Some(mesh),
+            guard: Arc::default(),
         }
     }
 

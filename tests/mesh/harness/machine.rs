@@ -181,6 +181,15 @@ impl Machine {
         said
     }
 
+    /// Starts the node again if its process has ended, as systemd does. Returns whether it had.
+    pub fn restart_if_ended(&mut self) -> bool {
+        let has_ended = self.process.take_if(|process| process.try_wait().is_ok_and(|end| end.is_some())).is_some();
+        if has_ended {
+            self.up(&[]);
+        }
+        has_ended
+    }
+
     /// Waits for the node's process to end.
     pub fn wait_end(&mut self, bound: Duration) -> ExitStatus {
         let mut process = self.process.take().expect("the node runs");

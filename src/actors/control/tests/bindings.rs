@@ -88,7 +88,7 @@ async fn start_scheduler(pods: u32) -> (Arc<BindingApi>, ActorRef<Message>) {
         disk: SimDisk::new(1).boot(),
         tasks: Default::default(),
     };
-    let control = Control::new(Arc::new(Scheduler), cache, api.clone(), world, Metrics::default());
+    let control = Control::new(Arc::new(Scheduler), cache, api.clone(), world, Metrics::default(), Arc::default());
     let (actor, _) = Actor::spawn(None, ControlActor, control).await.unwrap();
     let status = json!({ "allocatable": { "cpu": pods.to_string(), "memory": "8Gi", "pods": "110" } });
     let node = json!({ "metadata": { "name": "n1", "uid": "n1" }, "status": status });

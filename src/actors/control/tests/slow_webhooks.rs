@@ -40,7 +40,7 @@ impl WebhookApi {
             disk: SimDisk::new(1).boot(),
             tasks: shoal_world::task::Tasks::default(),
         };
-        let control = Control::new(controller, cache, api.clone(), world, Metrics::default());
+        let control = Control::new(controller, cache, api.clone(), world, Metrics::default(), Arc::default());
         (api, Actor::spawn(None, ControlActor, control).await.unwrap().0)
     }
 

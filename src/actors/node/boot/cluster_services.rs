@@ -185,6 +185,7 @@ impl ClusterServices<'_> {
             store: core.registry.store().clone(),
             mesh: body.mesh.clone(),
             cache: core.cache.clone(),
+            guard: core.autoscalers.guard.clone(),
             follower: body.follower.clone(),
             live: body.live.clone(),
             world: self.world.clone(),
