@@ -50,7 +50,7 @@ async fn list(flags: &ClientFlags, output: &JsonOutputFlag) -> Result<(), Failur
         ));
     }
     if output.is_json() {
-        println!("{:#}", json!({ "items": quorum.actors }));
+        std::println!("{:#}", json!({ "items": quorum.actors }));
     } else {
         print!("{}", table(&quorum.actors, SystemClock.now()).render(false));
     }

@@ -25,7 +25,7 @@ pub fn run(flags: &AdmissionFlags) -> Result<ExitCode, Failure> {
             (None, false) => session.get(PATH, JSON).await?,
         };
         if output.is_json() {
-            println!("{}", serde_json::to_string_pretty(&response)?);
+            std::println!("{}", serde_json::to_string_pretty(&response)?);
             return Ok(ExitCode::SUCCESS);
         }
         match serde_json::from_value::<AdmissionStatus>(response)?.bypass {

@@ -91,7 +91,7 @@ async fn rotate(session: &Session, client: &ClientFlags, flags: &RotateFlags) ->
     let credential = Credential { certificate_pem, key_pem };
     let kubeconfig = template.render(session.url(), Some(&started.bundle), &user, &credential)?;
     match &mut output {
-        None => print!("{kubeconfig}"),
+        None => std::print!("{kubeconfig}"),
         Some(output) => {
             if !is_rewritten_by_node(&template.source, previous.as_deref()).await {
                 output.write(&kubeconfig)?;
@@ -204,7 +204,7 @@ async fn finish(session: &Session, confirmation: Confirmation) -> Result<(), Fai
 async fn print_status(session: &Session, as_json: bool) -> Result<(), Failure> {
     let status = status(session).await?.ok_or_else(|| older_server("report the state of the CA"))?;
     if as_json {
-        println!("{:#}", json!(status));
+        std::println!("{:#}", json!(status));
         return Ok(());
     }
     let meaning = match status.phase {

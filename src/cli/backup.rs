@@ -65,7 +65,7 @@ fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
     let keys = keys_to_read(flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
     let (head, objects) = verify(keys.reader(path).map_err(about(path))?).map_err(about(path))?;
     if flags.output.is_some() {
-        println!("{}", serde_json::to_string_pretty(&json!({ "backups": 1, "problems": [] }))?);
+        std::println!("{}", serde_json::to_string_pretty(&json!({ "backups": 1, "problems": [] }))?);
     } else {
         println!("the backup is intact: {objects} objects as of revision {}, made {}", head.revision, head.time);
     }
@@ -93,7 +93,7 @@ fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         let path = flags.file.display().to_string();
         if flags.output.is_some() {
             let result = json!({ "path": path, "objects": objects, "revision": head.revision, "time": head.time });
-            println!("{}", serde_json::to_string_pretty(&result)?);
+            std::println!("{}", serde_json::to_string_pretty(&result)?);
         } else {
             println!("{objects} objects as of revision {} are in {path}", head.revision);
         }

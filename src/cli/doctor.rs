@@ -90,7 +90,7 @@ pub fn run(flags: &DoctorFlags) -> Result<ExitCode, Failure> {
         if flags.output.is_json() {
             items.push(json!({ "name": name, "state": state, "message": text }));
         } else {
-            writeln!(out, "{state:8} {name:16} {text}")?;
+            writeln!(out, "{state:8} {name:16} {}", crate::terminal::escape(&text))?;
         }
     }
     if flags.output.is_json() {

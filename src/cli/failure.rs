@@ -42,7 +42,7 @@ impl Failure {
     /// Prints it, coloured where a person reads it.
     pub fn report(&self) -> ExitCode {
         let label = if super::logging::colours_stderr() { "\x1b[1;31merror\x1b[0m" } else { "error" };
-        eprintln!("{label}: {}", self.message);
+        std::eprintln!("{label}: {}", crate::terminal::escape(&self.message));
         ExitCode::from(self.code)
     }
 }

@@ -146,7 +146,7 @@ async fn objects(
     }
     if let Output::Name = output {
         for (resource, object) in &found {
-            println!("{}", resource.qualified(&text(object, "/metadata/name")));
+            std::println!("{}", resource.qualified(&text(object, "/metadata/name")));
         }
         return Ok(());
     }
@@ -163,9 +163,9 @@ async fn objects(
         }
     };
     match output {
-        Output::Yaml => print!("{}", serde_saphyr::to_string(&whole)?),
-        Output::Field(template) => print!("{}", template.render(&whole, " ")),
-        _ => println!("{}", serde_json::to_string_pretty(&whole)?),
+        Output::Yaml => std::print!("{}", serde_saphyr::to_string(&whole)?),
+        Output::Field(template) => std::print!("{}", template.render(&whole, " ")),
+        _ => std::println!("{}", serde_json::to_string_pretty(&whole)?),
     }
     Ok(())
 }

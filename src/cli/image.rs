@@ -44,7 +44,7 @@ async fn run_locally(run: &Path, command: &ImageCommand) -> Result<ExitCode, Fai
             if output.is_json() {
                 let item =
                     |image: &Listed| json!({ "id": image.id, "names": image.names, "sizeBytes": image.size_bytes });
-                println!("{:#}", json!({ "items": images.iter().map(item).collect::<Vec<_>>() }));
+                std::println!("{:#}", json!({ "items": images.iter().map(item).collect::<Vec<_>>() }));
             } else {
                 print(&images);
             }
@@ -94,7 +94,7 @@ async fn prune(run: &Path, all: bool, dry_run: bool, output: &JsonOutputFlag) ->
             "keptImported": report.kept_imported,
             "failures": report.failures,
         });
-        println!("{result:#}");
+        std::println!("{result:#}");
     } else {
         print_pruned(&report, dry_run);
     }

@@ -27,7 +27,7 @@ pub fn run(flags: &IngressFlags) -> Result<ExitCode, Failure> {
     if flags.output.is_some() {
         let items: Vec<Value> =
             manifests.iter().zip(&reports).map(|(manifest, report)| to_json(manifest, report)).collect();
-        println!("{:#}", json!({ "items": items, "obeyed": obeyed, "ignored": ignored, "refused": refused }));
+        std::println!("{:#}", json!({ "items": items, "obeyed": obeyed, "ignored": ignored, "refused": refused }));
     } else {
         for (manifest, report) in manifests.iter().zip(&reports) {
             println!("{}/{} ({})", report.namespace.escape_debug(), report.name.escape_debug(), manifest.place);

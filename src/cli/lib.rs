@@ -3,6 +3,10 @@
 //! `arguments` defines the commands and flags, `help` presents them, and `failure` reports errors. Each command has its
 //! own module.
 
+// First, because its macros apply only to the modules after it.
+#[macro_use]
+mod terminal;
+
 pub mod actors;
 mod admission;
 mod apply;

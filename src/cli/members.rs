@@ -40,7 +40,7 @@ pub fn run(flags: &MembersFlags) -> Result<ExitCode, Failure> {
         let mut members = session.get(PATH, JSON).await?;
         split_commits(&mut members);
         match flags.output.as_deref() {
-            Some("json") => println!("{}", serde_json::to_string_pretty(&members)?),
+            Some("json") => std::println!("{}", serde_json::to_string_pretty(&members)?),
             form => print!("{}", table(&members, form == Some("wide"), SystemClock.now()).render(flags.no_headers)),
         }
         Ok(ExitCode::SUCCESS)

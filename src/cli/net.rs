@@ -49,7 +49,7 @@ async fn print_table(flags: &NetTableFlags) -> Result<ExitCode, Failure> {
                 "service": table.owner(front).map(|key| format!("{}/{}", key.namespace, key.name)),
             })
         };
-        println!("{:#}", json!({ "node": node, "items": table.all().map(item).collect::<Vec<_>>() }));
+        std::println!("{:#}", json!({ "node": node, "items": table.all().map(item).collect::<Vec<_>>() }));
         return Ok(ExitCode::SUCCESS);
     }
     let row = |(front, backends): (&Frontend, &Arc<Backends>)| {

@@ -25,8 +25,8 @@ pub fn run(flags: &RecommendFlags) -> Result<ExitCode, Failure> {
         session.get(&format!("/apis/{API_VERSION}{scope}/recommendations{name}"), accept).await
     })?;
     match flags.output.as_deref() {
-        Some("json") => println!("{found:#}"),
-        Some(_) => print!("{}", serde_saphyr::to_string(&found)?),
+        Some("json") => std::println!("{found:#}"),
+        Some(_) => std::print!("{}", serde_saphyr::to_string(&found)?),
         None => print_table(&found, flags.all_namespaces),
     }
     Ok(ExitCode::SUCCESS)

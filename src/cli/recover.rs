@@ -28,7 +28,11 @@ pub fn run(flags: &RecoverFlags) -> Result<ExitCode, Failure> {
         let node = Asked::of(&flags.client).await?;
         let report = node.recover(flags.dry_run, &flags.given_up).await?;
         let is_json = flags.output.is_json();
-        print!("{}", if is_json { format!("{report:#}\n") } else { told(&report) });
+        if is_json {
+            std::println!("{report:#}");
+        } else {
+            print!("{}", told(&report));
+        }
         if !flags.dry_run {
             wait(&node, report.get("recoveries").and_then(Value::as_u64).unwrap_or_default()).await?;
             if !is_json {

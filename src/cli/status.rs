@@ -13,6 +13,7 @@ use super::arguments::StatusFlags;
 use super::client::{self, Session};
 use super::failure::{FAILED, Failure};
 use super::{actors, logging};
+use crate::terminal::escape;
 use shoal_plan::cluster::status::{ClusterHealth, HealthVerdict, NodeSummary, StatusReport, TaskSummary};
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -33,7 +34,7 @@ pub fn run(flags: &StatusFlags) -> Result<ExitCode, Failure> {
         let is_local = matches!(endpoint, NodeEndpoint::Socket(_));
         let shown: Vec<_> = report.nodes.iter().filter(|node| !is_local || node.name == report.quorum.me).collect();
         match flags.output {
-            Some(_) => println!("{}", serde_json::to_string_pretty(&report)?),
+            Some(_) => std::println!("{}", serde_json::to_string_pretty(&report)?),
             // Scripts read the table of controllers.
             None => print(&report, &shown, flags.controllers || !std::io::stdout().is_terminal()),
         }
@@ -82,17 +83,18 @@ fn print_verdict(verdict: &HealthVerdict) {
     let first = reasons.next().map_or("", String::as_str);
     let headline = match verdict.health {
         ClusterHealth::Healthy => coloured("healthy", GREEN),
-        ClusterHealth::Degraded => format!("{}: {first}", coloured("degraded", RED)),
+        ClusterHealth::Degraded => format!("{}: {}", coloured("degraded", RED), escape(&first)),
         ClusterHealth::NoQuorum => coloured(first, RED),
     };
-    println!("Status    {headline}");
+    std::println!("Status    {headline}");
     reasons.for_each(|reason| println!("          {reason}"));
 }
 
 fn print_node(node: &NodeSummary) {
     let mut states = vec![if node.ready { coloured("Ready", GREEN) } else { coloured("NotReady", RED) }];
     states.extend(node.pressure.iter().map(|pressure| coloured(pressure, RED)));
-    println!("Node      {} {}, {}, kernel {}", node.name, states.join(", "), node.runtime, node.kernel);
+    let [name, runtime, kernel] = [&node.name, &node.runtime, &node.kernel].map(|text| escape(text));
+    std::println!("Node      {name} {}, {runtime}, kernel {kernel}", states.join(", "));
     if let Some(why) = &node.why_not_ready {
         println!("          {why}");
     }
@@ -123,7 +125,8 @@ fn counts(by_name: &BTreeMap<String, usize>) -> Option<String> {
 }
 
 fn coloured(text: &str, colour: u8) -> String {
-    if logging::colours_stdout() { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.to_owned() }
+    let text = escape(&text);
+    if logging::colours_stdout() { format!("\x1b[{colour}m{text}\x1b[0m") } else { text }
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub fn run(flags: &TokenFlags) -> Result<ExitCode, Failure> {
         let session = Session::open(&flags.client).await?;
         match &flags.command {
             TokenCommand::Create { ttl, uses, output } => create(&session, *ttl, *uses, output.as_deref()).await?,
-            TokenCommand::List(output) if output.is_json() => println!("{:#}", session.get(PATH, JSON).await?),
+            TokenCommand::List(output) if output.is_json() => std::println!("{:#}", session.get(PATH, JSON).await?),
             TokenCommand::List(_) => {
                 let tokens = session.get(PATH, JSON).await?;
                 print!("{}", listed(&tokens, SystemClock.now()));

@@ -37,7 +37,7 @@ pub fn history(flags: &HistoryFlags) -> Result<ExitCode, Failure> {
         call(&session, &format!("{query}&limit={}", flags.limit), None).await
     })?;
     if flags.output.is_some() {
-        println!("{}", serde_json::to_string_pretty(&list)?);
+        std::println!("{}", serde_json::to_string_pretty(&list)?);
         return Ok(ExitCode::SUCCESS);
     }
     match &flags.object {

@@ -77,7 +77,7 @@ async fn create(client: &ClientFlags, user: &UserCreateFlags) -> Result<(), Fail
 async fn print_list(session: &Session, as_json: bool) -> Result<(), Failure> {
     let entries = entries(session).await?;
     if as_json {
-        println!("{:#}", json!({ "items": entries }));
+        std::println!("{:#}", json!({ "items": entries }));
         return Ok(());
     }
     let row = |entry: UserEntry| {

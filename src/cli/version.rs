@@ -11,7 +11,7 @@ use shoal_model::version::{VERSION, commit, is_quick_build};
 /// Runs the command.
 pub fn run(flags: &VersionFlags) -> ExitCode {
     if flags.output.is_json() {
-        println!("{:#}", to_json());
+        std::println!("{:#}", to_json());
     } else {
         println!("shoal {VERSION} (commit {})", commit());
         if is_quick_build() {

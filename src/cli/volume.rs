@@ -53,7 +53,7 @@ async fn list_volumes(session: &Session, flags: &VolumeListFlags) -> Result<(), 
     volumes.retain(|one| flags.node.as_ref().is_none_or(|node| *node == one.node));
     volumes.shared_sort_by(|one, other| one.claim.cmp(&other.claim));
     if flags.output.is_some() {
-        println!("{}", serde_json::to_string_pretty(&json!({ "items": volumes }))?);
+        std::println!("{}", serde_json::to_string_pretty(&json!({ "items": volumes }))?);
     } else if volumes.is_empty() {
         let scope = if flags.all_namespaces { String::new() } else { format!(" in namespace {}", session.namespace) };
         eprintln!("No local volumes found{scope}.");

@@ -148,3 +148,18 @@ spec:
 "
     )
 }
+
+#[test]
+fn control_characters_are_escaped_for_people_and_kept_for_programs() {
+    let node = Node::start("hollow");
+    let text = "a\x1b[2J\u{9b}b";
+    node.eventually(&["get", "serviceaccount", "default"], |_| true);
+    node.kubectl(&["run", "p", &format!("--image={text}")]);
+    let image = ".spec.containers[0].image";
+    for command in [&["describe", "pod/p"][..], &["get", "pod/p", "-o", &format!("custom-columns=I:{image}")]] {
+        let shown = node.shoal(command);
+        assert!(shown.contains(r"a^[[2J\u{9b}b") && !shown.contains(['\x1b', '\u{9b}']), "{shown:?}");
+    }
+    assert_eq!(node.shoal(&["get", "pod/p", "-o", &format!("jsonpath={{{image}}}")]), text);
+    assert!(node.shoal(&["get", "pod/p", "-o", "json"]).contains("a\\u001b[2J\u{9b}b"));
+}

@@ -97,7 +97,7 @@ async fn reasons(session: &Session, object: &Value) -> Option<String> {
 
 fn show(name: &str, missing: &str) {
     if std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[Kwaiting for {name}: {missing}");
+        crate::terminal::redraw(&format!("waiting for {name}: {missing}"));
         let _ = std::io::stderr().flush();
     } else {
         eprintln!("waiting for {name}: {missing}");
@@ -106,6 +106,6 @@ fn show(name: &str, missing: &str) {
 
 fn clear(shown: &str) {
     if !shown.is_empty() && std::io::stderr().is_terminal() {
-        eprint!("\r\x1b[K");
+        crate::terminal::redraw("");
     }
 }

@@ -34,7 +34,7 @@ pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCo
             "lastFailure": status.last_failure, "failuresTotal": status.failures_total, "problem": status.problem,
             "repository": repository_status,
         });
-        println!("{}", serde_json::to_string_pretty(&list)?);
+        std::println!("{}", serde_json::to_string_pretty(&list)?);
         return Ok(ExitCode::SUCCESS);
     }
     if history.files.is_empty() {

@@ -7,7 +7,6 @@ use tokio::time::Instant;
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
-const ERASE_LINE: &str = "\r\x1b[K";
 
 /// One phase of the work. Dropping it erases its line.
 pub(super) struct PhaseProgress {
@@ -29,7 +28,7 @@ impl PhaseProgress {
         self.shown_at = Instant::now();
         self.is_drawn = is_terminal;
         if is_terminal {
-            eprint!("{ERASE_LINE}{}", text());
+            crate::terminal::redraw(&text());
         } else {
             eprintln!("{}", text());
         }
@@ -39,7 +38,7 @@ impl PhaseProgress {
 impl Drop for PhaseProgress {
     fn drop(&mut self) {
         if self.is_drawn {
-            eprint!("{ERASE_LINE}");
+            crate::terminal::redraw("");
         }
     }
 }

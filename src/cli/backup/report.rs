@@ -69,7 +69,7 @@ impl RestoreReport {
     /// Prints the report. The command fails if an object or a volume's data was left out.
     pub(super) fn print(&self, flags: &RestoreFlags, head: &Head) -> Result<ExitCode, Failure> {
         if flags.output.is_some() {
-            println!("{}", serde_json::to_string_pretty(&self.to_json(flags, head))?);
+            std::println!("{}", serde_json::to_string_pretty(&self.to_json(flags, head))?);
         } else {
             self.print_text(flags.dry_run);
         }

@@ -54,7 +54,7 @@ pub(super) fn list(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Fai
     let listing = open(flags, location)?.list()?;
     if flags.output.is_some() {
         let items: Vec<_> = listing.backups.iter().map(to_json).collect();
-        println!("{}", serde_json::to_string_pretty(&json!({ "items": items, "unreadable": listing.unreadable }))?);
+        std::println!("{}", serde_json::to_string_pretty(&json!({ "items": items, "unreadable": listing.unreadable }))?);
     } else if listing.backups.is_empty() {
         eprintln!("the repository has no backups");
     } else {
@@ -76,7 +76,7 @@ pub(super) fn verify(flags: &BackupFlags, location: &Path) -> Result<ExitCode, F
         problems.push("the repository has no complete backup".into());
     }
     if flags.output.is_some() {
-        println!("{}", serde_json::to_string_pretty(&json!({ "backups": count, "problems": problems }))?);
+        std::println!("{}", serde_json::to_string_pretty(&json!({ "backups": count, "problems": problems }))?);
     } else if problems.is_empty() {
         println!("no damage was found in {}", counted(count, "backup"));
     }
@@ -88,7 +88,7 @@ pub(super) fn prune(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Fa
     let keep = flags.keep.ok_or_else(|| Failure::usage("pass --keep with the number of backups to retain"))?;
     let deleted = open(flags, location)?.prune(|backups| expired_overall(backups, keep.into()))?;
     if flags.output.is_some() {
-        println!("{}", serde_json::to_string_pretty(&json!({ "deleted": deleted }))?);
+        std::println!("{}", serde_json::to_string_pretty(&json!({ "deleted": deleted }))?);
     } else {
         println!("deleted {} and the data that no backup needs", counted(deleted.len(), "backup"));
     }
@@ -102,7 +102,7 @@ fn open(flags: &BackupFlags, location: &Path) -> Result<BackupRepository, Failur
 
 fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) -> Result<(), Failure> {
     if flags.output.is_some() {
-        println!("{}", serde_json::to_string_pretty(&to_json(manifest))?);
+        std::println!("{}", serde_json::to_string_pretty(&to_json(manifest))?);
     } else {
         println!(
             "{} backup {} is in {location}: all objects and {} of {}, {} added",

@@ -124,7 +124,7 @@ pub fn report(flags: &ReportFlags) -> Result<ExitCode, Failure> {
     let load = || read(&std::fs::read_to_string(&flags.record)?);
     let runs = load().map_err(|failure| failure.context(&format!("failed to read {}", flags.record.display())))?;
     if flags.output.is_json() {
-        println!("{:#}", serde_json::json!({ "items": runs }));
+        std::println!("{:#}", serde_json::json!({ "items": runs }));
     } else {
         print!("{}", table(&runs));
     }

@@ -29,7 +29,7 @@ impl ServerWarnings {
 /// Prints a warning without the control characters that a server or a file put into it.
 pub fn print(text: &str) {
     let label = if crate::logging::colours_stderr() { "\x1b[1;33mwarning\x1b[0m" } else { "warning" };
-    eprintln!("{label}: {}", text.replace(char::is_control, " "));
+    std::eprintln!("{label}: {}", text.replace(char::is_control, " "));
 }
 
 /// The texts of a header of the form `299 - "text"`. A proxy can join several with commas.

@@ -47,13 +47,13 @@ pub async fn get(flags: &ConfigFlags, key: Option<&str>, is_json: bool) -> Resul
     };
     let missing = || Failure::new(format!("{key} is a node setting: run `sudo shoal config get {key}` on the node"));
     let setting = all.iter().find(|setting| setting.key == key).ok_or_else(missing)?;
-    println!("{}", if is_json { serde_json::to_string_pretty(setting)? } else { setting.value.clone() });
+    std::println!("{}", if is_json { serde_json::to_string_pretty(setting)? } else { setting.value.clone() });
     Ok(())
 }
 
 fn print(all: &[ShownSetting], is_json: bool) -> Result<(), Failure> {
     if is_json {
-        println!("{:#}", serde_json::json!({ "items": all }));
+        std::println!("{:#}", serde_json::json!({ "items": all }));
         return Ok(());
     }
     let row = |setting: &ShownSetting| {

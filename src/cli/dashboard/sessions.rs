@@ -17,7 +17,7 @@ const FIELDS: [&str; 5] = ["id", "user", "via", "created", "expires"];
 pub(super) async fn list(flags: &ClientFlags, output: &JsonOutputFlag) -> Result<(), Failure> {
     let sessions = Session::open(flags).await?.get(PATH, JSON).await?;
     if output.is_json() {
-        println!("{sessions:#}");
+        std::println!("{sessions:#}");
         return Ok(());
     }
     // A user name comes from the identity provider, and must not control the terminal.

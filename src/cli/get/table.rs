@@ -65,6 +65,8 @@ impl ObjectTable {
         }
         let mut lines = if no_headers || self.columns.is_empty() { Vec::new() } else { vec![header] };
         lines.append(&mut self.rows);
+        // The widths count the escaped text.
+        lines.iter_mut().flatten().for_each(|cell| *cell = crate::terminal::escape(&*cell));
         for line in &lines {
             self.widen(line);
         }

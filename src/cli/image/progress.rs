@@ -10,7 +10,6 @@ const TERMINAL_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 /// A longer line would wrap, and could not be redrawn.
 const TERMINAL_COLUMNS: usize = 79;
-const ERASE_LINE: &str = "\r\x1b[K";
 
 /// The progress output of one command.
 #[derive(Default)]
@@ -39,7 +38,7 @@ impl ProgressLine {
             let Some(text) = text else { continue };
             if is_terminal {
                 let hidden = text.chars().count().saturating_sub(TERMINAL_COLUMNS);
-                eprint!("{ERASE_LINE}{}", text.chars().skip(hidden).collect::<String>());
+                crate::terminal::redraw(&text.chars().skip(hidden).collect::<String>());
                 self.is_drawn.set(true);
             } else if text != last {
                 eprintln!("{text}");
@@ -51,7 +50,7 @@ impl ProgressLine {
     /// Erases the line, so that other output can follow.
     pub fn clear(&self) {
         if self.is_drawn.take() {
-            eprint!("{ERASE_LINE}");
+            crate::terminal::redraw("");
         }
     }
 }

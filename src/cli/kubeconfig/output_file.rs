@@ -76,7 +76,7 @@ pub fn open_flag(path: Option<&Path>) -> Result<Option<OutputFile>, Failure> {
 /// If the write fails.
 pub fn write_or_print(output: Option<OutputFile>, text: &str) -> Result<(), Failure> {
     let Some(mut output) = output else {
-        print!("{text}");
+        std::print!("{text}");
         return Ok(());
     };
     output.write(text)

@@ -14,7 +14,7 @@ use shoal_actors::upgrade::verify::TrialRunReport;
 pub fn run(words: &[OsString]) -> ExitCode {
     match check(words) {
         Ok(report) => {
-            println!("{report}");
+            std::println!("{report}");
             ExitCode::SUCCESS
         }
         Err(failure) => failure.report(),

@@ -58,7 +58,7 @@ pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
         if flags.status {
             let status = fetch_status(&session).await?;
             if flags.output.is_json() {
-                println!("{:#}", json!(status));
+                std::println!("{:#}", json!(status));
             } else {
                 print!("{}", display::status(&status));
             }
@@ -175,7 +175,7 @@ fn conclude(flags: &UpgradeFlags, status: &UpgradeStatus, ended: &UpgradeOperati
     let name = ended.goal.name();
     let advice = display::advice(status, ended).map(|advice| format!("\n{advice}")).unwrap_or_default();
     if flags.output.is_json() {
-        println!("{:#}", json!(status));
+        std::println!("{:#}", json!(status));
     }
     if ended.phase == UpgradePhase::Stopped {
         return Err(Failure::new(format!("the {name} stopped: {}{advice}", ended.message)));
