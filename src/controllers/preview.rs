@@ -54,13 +54,14 @@ pub fn sources() -> BTreeSet<ResourceId> {
 impl Preview {
     /// Stores `objects`, and lets the controllers act. Those without a uid are completed as new ones.
     pub fn of(snapshot: &Snapshot, objects: Vec<(ObjectKey, Value)>, now: Timestamp, rng: &mut dyn RngCore) -> Self {
-        Self::within(usize::MAX, snapshot, objects, now, rng)
+        Self::within(usize::MAX, &|| false, snapshot, objects, now, rng)
     }
 
     /// Like [`Self::of`], but stops unsettled once `budget` bytes of objects have been written. Each new object counts
-    /// 8 KiB more than its size.
+    /// 8 KiB more than its size. It also stops once `is_cancelled` returns true.
     pub fn within(
         budget: usize,
+        is_cancelled: &dyn Fn() -> bool,
         snapshot: &Snapshot,
         objects: Vec<(ObjectKey, Value)>,
         now: Timestamp,
@@ -79,23 +80,34 @@ impl Preview {
         }
         preview.settled = (0..MAX_TURNS).any(|_| {
             let changed = std::mem::take(&mut preview.changed);
-            controllers.iter().for_each(|controller| preview.turn(&**controller, &changed, rng));
+            controllers.iter().for_each(|controller| preview.turn(&**controller, &changed, is_cancelled, rng));
             changed.is_empty() || preview.budget == 0
         });
         preview.settled &= preview.budget > 0;
         preview
     }
 
-    fn turn(&mut self, controller: &dyn Controller, changed: &[Arc<Object>], rng: &mut dyn RngCore) {
+    fn turn(
+        &mut self,
+        controller: &dyn Controller,
+        changed: &[Arc<Object>],
+        is_cancelled: &dyn Fn() -> bool,
+        rng: &mut dyn RngCore,
+    ) {
         let followed: Vec<&Object> =
             changed.iter().map(|one| &**one).filter(|one| controller.follows().covers(one)).collect();
-        let marked = followed.iter().flat_map(|object| controller.marks(object, &self.snapshot));
-        let keys =
-            Vec::from_iter(marked.chain(controller.wakes(&followed, &self.snapshot)).collect_tree::<BTreeSet<_>>());
+        let mut keys: BTreeSet<_> = controller.wakes(&followed, &self.snapshot).into_iter().collect_tree();
+        for object in followed {
+            if self.has_ended(is_cancelled) {
+                return;
+            }
+            keys.extend(controller.marks(object, &self.snapshot));
+        }
+        let keys = Vec::from_iter(keys);
         // The scheduler orders its whole batch by priority.
         let batch = if controller.name() == scheduler::NAME { usize::MAX } else { BATCH };
         for keys in keys.chunks(batch) {
-            if self.budget == 0 {
+            if self.has_ended(is_cancelled) {
                 return;
             }
             for plan in controller.reconcile_batch(keys, &self.snapshot, self.now, rng).into_iter().flatten() {
@@ -104,8 +116,16 @@ impl Preview {
         }
     }
 
+    fn has_ended(&mut self, is_cancelled: &dyn Fn() -> bool) -> bool {
+        if is_cancelled() {
+            self.budget = 0;
+        }
+        self.budget == 0
+    }
+
     fn execute(&mut self, by: &'static str, command: Command, rng: &mut dyn RngCore) {
         match command {
+            _ if self.budget == 0 => {}
             Command::Create { resource, namespace, body } => {
                 self.create(ObjectKey::new(resource, &namespace, text(&body, "/metadata/name")), &body, rng);
             }
@@ -192,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_preview_creates_no_more_pods_than_its_budget_allows() {
-        let preview = |replicas: i32| {
+        let preview = |replicas: i32, is_cancelled: bool| {
             let labels = json!({ "app": "web" });
             let containers = json!([{ "name": "web", "image": "web" }]);
             let body = json!({
@@ -204,11 +224,12 @@ mod tests {
             });
             let objects = vec![(ObjectKey::new(id::DEPLOYMENTS, "shop", "web"), body)];
             let (before, mut rng) = (Snapshot::default(), ChaCha12Rng::seed_from_u64(7));
-            let after = Preview::within(32 * CREATION_COST, &before, objects, Timestamp(0), &mut rng);
+            let after = Preview::within(32 * CREATION_COST, &|| is_cancelled, &before, objects, Timestamp(0), &mut rng);
             (after.snapshot.list(id::PODS, None).count(), after.settled)
         };
-        assert_eq!(preview(3), (3, true));
-        let (pods, settled) = preview(2_000_000_000);
+        assert_eq!(preview(3, false), (3, true));
+        assert_eq!(preview(3, true), (0, false));
+        let (pods, settled) = preview(2_000_000_000, false);
         assert!((20..32).contains(&pods) && !settled, "{pods} pods, settled: {settled}");
     }
 }

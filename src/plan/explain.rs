@@ -34,6 +34,8 @@ pub struct ForecastRequest<'a> {
     pub now: Timestamp,
     /// Maximum bytes of objects that the controllers may write.
     pub budget: usize,
+    /// Whether the deadline has passed or the client has left. The forecast then ends unsettled.
+    pub is_cancelled: &'a dyn Fn() -> bool,
     /// Whether the forecast may name the pods of a namespace.
     pub is_visible: &'a dyn Fn(&str) -> bool,
 }

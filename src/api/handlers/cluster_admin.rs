@@ -9,6 +9,8 @@ pub mod changes;
 pub mod explain;
 mod input;
 mod member_list;
+mod preview_input;
+pub(crate) mod preview_turns;
 pub(crate) mod sessions;
 mod undo;
 pub mod upgrade;
@@ -190,6 +192,7 @@ pub(crate) struct AdminHandler<'a> {
     /// `None` until the node has joined a cluster.
     pub cluster: Option<&'a Arc<dyn ClusterAdmin>>,
     pub fan_outs: &'a changes::FanOutLimit,
+    pub previews: &'a preview_turns::PreviewTurns,
     pub streams: &'a OpenStreams,
 }
 
@@ -207,7 +210,8 @@ impl AdminHandler<'_> {
         if let Some(question) = path.strip_prefix(explain::PREFIX) {
             let planner = self.cluster.and_then(|cluster| cluster.planner());
             let domain = self.cluster.and_then(|cluster| cluster.dns_domain());
-            return explain::serve(self.registry, self.authorizer, planner, domain, question, incoming).await;
+            let Self { registry, authorizer, previews, .. } = self;
+            return explain::serve(registry, authorizer, previews, planner, domain, question, incoming).await;
         }
         // A role may let others pass the authorizer, but nothing here is theirs to do.
         if !is_administrator(&incoming.caller.identity) {

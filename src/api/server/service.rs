@@ -39,6 +39,7 @@ use crate::filters::user_shares::UserShares;
 use crate::gateway::NodeGateway;
 use crate::handlers::aggregation::{self, Aggregator};
 use crate::handlers::cluster_admin::changes::FanOutLimit;
+use crate::handlers::cluster_admin::preview_turns::PreviewTurns;
 use crate::handlers::cluster_admin::{self, AdminHandler, ClusterAdmin, sessions};
 use crate::handlers::discovery::Documents;
 use crate::handlers::documents::DocumentHandler;
@@ -125,6 +126,7 @@ pub struct Service {
     resources: ResourceHandlers,
     documents: Documents,
     fan_outs: FanOutLimit,
+    previews: PreviewTurns,
     seats: Arc<ConcurrencyLimit>,
     objects: Arc<ObjectCache>,
     causes: AtomicU64,
@@ -183,6 +185,7 @@ impl Service {
             },
             documents: Documents::default(),
             fan_outs: FanOutLimit::default(),
+            previews: PreviewTurns::default(),
             seats: ConcurrencyLimit::new(limits.in_flight),
             objects,
         };
@@ -337,8 +340,9 @@ impl Service {
         }
         if cluster_admin::is_cluster_path(&incoming.path) {
             let cluster = self.cluster.get();
-            let fan_outs = &self.fan_outs;
-            let handler = AdminHandler { registry, gateway: &**gateway, authorizer, cluster, fan_outs, streams };
+            let Self { fan_outs, previews, .. } = self;
+            let handler =
+                AdminHandler { registry, gateway: &**gateway, authorizer, cluster, fan_outs, previews, streams };
             return Box::pin(handler.serve(incoming));
         }
         if incoming.path.starts_with("/logs") {

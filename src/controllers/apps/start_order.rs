@@ -2,7 +2,7 @@
 //!
 //! This controller writes the condition `WaitingForDependencies`; the workloads' own controllers ask [`holds`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rand::RngCore;
@@ -76,11 +76,12 @@ pub(crate) fn holds(object: &Object) -> bool {
 /// Whether it waits, with reason and message.
 fn judge(object: &Object, snapshot: &Snapshot, now: Timestamp, plan: &mut Plan) -> (bool, &'static str, String) {
     let (mut pending, mut absent, mut circular) = (Vec::new(), Vec::new(), Vec::new());
+    let waiting = waiting_for(object, snapshot);
     for (name, found) in dependencies(object, snapshot) {
         match found {
             None => absent.push(name),
             Some(other) if is_available(other) => {}
-            Some(other) if leads_to(other, object, snapshot) => circular.push(name),
+            Some(other) if waiting.contains(&other.key) => circular.push(name),
             Some(_) => pending.push(name),
         }
     }
@@ -107,18 +108,32 @@ fn dependencies<'a>(object: &'a Object, snapshot: &'a Snapshot) -> Vec<(&'a str,
         snapshot.get(&ObjectKey::new(*resource, &object.key.namespace, name)).map(|found| &**found)
     };
     let names = select::annotation(object, AFTER).unwrap_or_default().split(',').map(str::trim);
-    names.filter(|name| !name.is_empty()).map(|name| (name, find(name))).collect()
+    let entries = names.filter(|name| !name.is_empty()).map(|name| (name, find(name)));
+    // One workload has many spellings, and each use of it decodes it.
+    let mut seen = BTreeSet::new();
+    entries.filter(|(name, found)| seen.insert(found.map(|found| &found.key).ok_or(*name))).collect()
 }
 
-/// Whether `from` is `to`, or waits for it through others.
-fn leads_to(from: &Object, to: &Object, snapshot: &Snapshot) -> bool {
-    let (mut open, mut seen) = (vec![from], BTreeSet::new());
+/// `object` and those of its direct and indirect dependencies that wait for it. Each workload is read once.
+fn waiting_for<'a>(object: &'a Object, snapshot: &'a Snapshot) -> BTreeSet<&'a ObjectKey> {
+    let mut dependents: BTreeMap<&ObjectKey, Vec<&ObjectKey>> = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    let mut open = vec![object];
     while let Some(next) = open.pop() {
         if seen.insert(&next.key) && holds(next) {
-            open.extend(dependencies(next, snapshot).into_iter().filter_map(|(_, found)| found));
+            for dependency in dependencies(next, snapshot).into_iter().filter_map(|(_, found)| found) {
+                dependents.entry(&dependency.key).or_default().push(&next.key);
+                open.push(dependency);
+            }
         }
     }
-    seen.contains(&to.key)
+    let mut waiting = BTreeSet::new();
+    let mut open = vec![&object.key];
+    while let Some(next) = open.pop() {
+        waiting.insert(next);
+        open.extend(dependents.remove(next).unwrap_or_default());
+    }
+    waiting
 }
 
 /// A Deployment by its condition, a set when all its pods are available, a Job when it is complete.

@@ -6,11 +6,13 @@ use super::causes::{Causes, Limit};
 use super::field::Field;
 use super::finalizer::has_domain;
 use super::syntax;
-use crate::resource::Resource;
+use crate::resource::{Resource, id};
 use shoal_model::CollectTree as _;
 
 /// All keys and values of the annotations together, in bytes.
 pub(crate) const ANNOTATIONS_MAX: usize = 256 * 1024;
+/// Entries of `shoal.dev/after`.
+const MAX_DEPENDENCIES: usize = 256;
 
 /// Groups whose finalizers need no domain, like those of custom resources and events.
 const ANY_FINALIZERS: [&str; 6] = [
@@ -35,6 +37,9 @@ pub fn object(res: &Resource, meta: &Field, found: &mut Causes) {
     found.limit(&meta.get("generation"), Limit::NotNegative);
     labels(&meta.get("labels"), found);
     annotations(&meta.get("annotations"), found);
+    if matches!(res.id, id::DEPLOYMENTS | id::STATEFUL_SETS | id::DAEMON_SETS | id::JOBS) {
+        dependencies(&meta.get("annotations"), found);
+    }
     owners(&meta.get("ownerReferences"), found);
     let finalizers = meta.get("finalizers");
     for name in finalizers.items() {
@@ -45,6 +50,13 @@ pub fn object(res: &Resource, meta: &Field, found: &mut Causes) {
     }
     if ["orphan", "foregroundDeletion"].iter().all(|one| finalizers.items().any(|own| own.text() == *one)) {
         found.invalid(&finalizers, "finalizer orphan and foregroundDeletion cannot be both set");
+    }
+}
+
+/// The message has no count, so that a stored workload above the limit can still be updated.
+fn dependencies(annotations: &Field, found: &mut Causes) {
+    if annotations.get("shoal.dev/after").text().split(',').nth(MAX_DEPENDENCIES).is_some() {
+        found.forbidden(annotations, &format!("shoal.dev/after must have at most {MAX_DEPENDENCIES} entries"));
     }
 }
 

@@ -27,7 +27,8 @@ impl Planner for BuiltInPlanner {
     }
 
     fn forecast(&self, request: ForecastRequest<'_>, rng: &mut dyn RngCore) -> PodForecast {
-        let after = Preview::within(request.budget, request.snapshot, request.changes, request.now, rng);
+        let after =
+            Preview::within(request.budget, request.is_cancelled, request.snapshot, request.changes, request.now, rng);
         preview::pods::forecast(request.snapshot, &after, request.is_visible)
     }
 }

@@ -13,9 +13,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
+use super::preview_input;
+use super::preview_turns::PreviewTurns;
 use crate::codec::answer;
 use crate::request::body::{self, Body};
 use crate::request::incoming::Incoming;
@@ -45,12 +47,10 @@ pub const TRACE_SOURCES: [ResourceId; 6] =
     [id::NODES, id::NAMESPACES, id::PODS, id::SERVICES, id::ENDPOINT_SLICES, id::NETWORK_POLICIES];
 /// Maximum bytes of objects that one preview writes: enough for several hundred new pods.
 const PREVIEW_BUDGET: usize = 8 << 20;
-/// How long a request waits for its turn.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time, a preview returns the changes that it has found so far.
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request may use the authorization webhook to find the names that it may show. Other requests wait for it.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Each request decodes all pods of the cluster, so only one runs at a time.
-static RUNNING: Semaphore = Semaphore::const_new(1);
 
 /// The body of a `why` request.
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,6 +98,8 @@ struct Explainer {
     identity: Identity,
     /// `None` until the node has started.
     planner: Option<Arc<dyn Planner>>,
+    /// Cancelled when the client leaves.
+    abandoned: CancellationToken,
 }
 
 type Job = Box<dyn FnOnce(&Explainer) -> Result<Value, Status> + Send>;
@@ -105,6 +107,7 @@ type Job = Box<dyn FnOnce(&Explainer) -> Result<Value, Status> + Send>;
 pub(super) async fn serve(
     registry: &Registry,
     authorizer: &Arc<dyn Authorizer>,
+    turns: &PreviewTurns,
     planner: Option<Arc<dyn Planner>>,
     dns_domain: Option<String>,
     question: &str,
@@ -120,6 +123,7 @@ pub(super) async fn serve(
         webhook: registry.authorization_webhook().clone(),
         identity: Identity::clone(&incoming.caller.identity),
         planner,
+        abandoned: CancellationToken::new(),
     };
     let job: Job = match question {
         "why" => {
@@ -144,8 +148,8 @@ pub(super) async fn serve(
         }
         _ => return Err(Status::no_such_path()),
     };
-    let turn = tokio::time::timeout(QUEUE_TIMEOUT, RUNNING.acquire()).await.ok().and_then(Result::ok);
-    let turn = turn.ok_or_else(|| Status::new(Reason::TooManyRequests, "the server is busy; try again later"))?;
+    let turn = turns.take(&explainer.identity).await?;
+    let _cancel = explainer.abandoned.clone().drop_guard();
     let answered = spawn_blocking(move || {
         let _turn = turn;
         job(&explainer)
@@ -223,6 +227,9 @@ impl Explainer {
             let namespace = (resource == id::CONFIG_MAPS).then_some("kube-system");
             let page = self.store.list(&Scope::resource(resource, namespace), None, None, 0);
             for record in page.map_err(|error| Status::internal(error.to_string()))?.records {
+                if self.abandoned.is_cancelled() {
+                    return Err(Status::new(Reason::Timeout, "the client has left"));
+                }
                 snapshot.put(Arc::new(Object::read(record.key.clone(), record.modified, record.value.clone())));
             }
         }
@@ -253,9 +260,19 @@ impl Explainer {
         Ok(json!({ "lines": trace_visible(&snapshot, &request.domain, pod, packet, &is_visible) }))
     }
 
-    fn plan(&self, changes: Vec<(ObjectKey, Value)>) -> Result<Value, Status> {
+    fn plan(&self, mut changes: Vec<(ObjectKey, Value)>) -> Result<Value, Status> {
         let planner = self.planner()?;
-        let snapshot = self.snapshot(planner.forecast_sources())?;
+        let sources = planner.forecast_sources();
+        changes.retain(|(key, _)| sources.iter().any(|source| key.is(*source)));
+        let snapshot = self.snapshot(sources)?;
+        let end = Instant::now() + PREVIEW_TIMEOUT;
+        let is_cancelled = &|| self.abandoned.is_cancelled() || Instant::now() > end;
+        for (key, object) in &changes {
+            if is_cancelled() {
+                return Err(Status::new(Reason::Timeout, "timed out validating the objects of the preview"));
+            }
+            preview_input::validate(key, object, &snapshot, &self.identity)?;
+        }
         let verdicts = RefCell::new(BTreeMap::new());
         let deadline = OnceCell::new();
         let is_visible = |namespace: &str| {
@@ -264,7 +281,7 @@ impl Explainer {
         };
         let now = self.world.clock.now();
         let request =
-            ForecastRequest { snapshot: &snapshot, changes, now, budget: PREVIEW_BUDGET, is_visible: &is_visible };
+            ForecastRequest { snapshot: &snapshot, changes, now, budget: PREVIEW_BUDGET, is_cancelled, is_visible: &is_visible };
         Ok(json!(planner.forecast(request, &mut self.world.entropy.fork())))
     }
 }
