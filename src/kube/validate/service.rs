@@ -9,6 +9,10 @@ use super::{endpoints, meta, syntax};
 
 /// One day.
 const AFFINITY_SECONDS_MAX: i64 = 86_400;
+/// Maximum product of ports and external IPs. Each pair is a frontend on every node.
+const MAX_EXTERNAL_FRONTENDS: usize = 100_000;
+/// Maximum product of ports and source ranges. Each pair is an nftables set element on every node.
+const MAX_SOURCE_RULES: usize = 250_000;
 const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
@@ -46,10 +50,21 @@ pub fn service(service: &Field, found: &mut Causes) {
     ports::together(&ports, kind.text(), found);
     balancer(&metadata.get("annotations"), &spec, found);
     traffic(&spec, found);
+    for (list, size, limit) in port_products(service) {
+        if size > limit {
+            // The message omits the size, so that `validate::update` tolerates it in a stored Service that shrinks.
+            found.forbidden(&ports, &product_message(list, limit));
+        }
+    }
 }
 
 /// What may not change of a service.
 pub fn change(old: &Field, new: &Field, found: &mut Causes) {
+    for ((list, before, limit), (_, after, _)) in port_products(old).into_iter().zip(port_products(new)) {
+        if before > limit && after > before {
+            found.forbidden(&new.get("spec").get("ports"), &product_message(list, limit));
+        }
+    }
     let (old, new) = (old.get("spec"), new.get("spec"));
     addresses::change(&old, &new, found);
     let is = |spec: &Field, kind: &str| spec.get("type").text() == kind;
@@ -64,6 +79,25 @@ pub fn change(old: &Field, new: &Field, found: &mut Causes) {
     if before.is_set() && port.is_set() && before.value() != port.value() {
         found.forbidden(&port, "field is immutable");
     }
+}
+
+/// For each list that nodes repeat per port: its name, its length times the number of ports, and the limit.
+fn port_products(service: &Field) -> [(&'static str, usize, usize); 2] {
+    let spec = service.get("spec");
+    let ports = spec.get("ports").len();
+    let mut ranges = spec.get("loadBalancerSourceRanges").len();
+    if ranges == 0 {
+        ranges = service.get("metadata").get("annotations").entry(SOURCE_RANGES).text().split_terminator(',').count();
+    }
+    let addresses = spec.get("externalIPs").len();
+    [
+        ("externalIPs", ports.saturating_mul(addresses), MAX_EXTERNAL_FRONTENDS),
+        ("loadBalancerSourceRanges", ports.saturating_mul(ranges), MAX_SOURCE_RULES),
+    ]
+}
+
+fn product_message(list: &str, limit: usize) -> String {
+    format!("the number of ports times the number of {list} may not exceed {limit}")
 }
 
 /// Whether pods are found by name alone.
@@ -163,4 +197,41 @@ fn traffic(spec: &Field, found: &mut Causes) {
     }
     found.limit(&spec.get("internalTrafficPolicy"), POLICY);
     found.limit(&spec.get("trafficDistribution"), DISTRIBUTION);
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::SOURCE_RANGES;
+    use crate::resource::TABLE;
+    use crate::validate::{create, update};
+
+    #[test]
+    fn service_port_products_are_limited_unless_stored() {
+        let resource = TABLE.iter().find(|resource| resource.kind == "Service").unwrap();
+        let ranges = vec!["192.0.2.0/24"; 2500];
+        let too_many_ranges = "loadBalancerSourceRanges may not exceed 250000";
+        for (base, message) in [
+            (json!({ "spec": { "externalIPs": vec!["192.0.2.1"; 1000] } }), "externalIPs may not exceed 100000"),
+            (json!({ "spec": { "loadBalancerSourceRanges": ranges } }), too_many_ranges),
+            (json!({ "metadata": { "annotations": { SOURCE_RANGES: ranges.join(",") } } }), too_many_ranges),
+        ] {
+            let with_ports = |count: u16| {
+                let ports: Value = (1..=count).map(|n| json!({ "name": format!("p{n}"), "port": n })).collect();
+                let mut object = json!({
+                    "metadata": { "name": "a", "namespace": "default", "resourceVersion": "1" },
+                    "spec": { "type": "LoadBalancer", "ports": ports },
+                });
+                json_patch::merge(&mut object, &base);
+                crate::default::apply(resource, &mut object);
+                object
+            };
+            assert_eq!(create(resource, &with_ports(100)), Vec::new());
+            assert!(create(resource, &with_ports(101))[0].message.ends_with(message));
+            for (old, new, causes) in [(100, 101, 1), (101, 101, 0), (102, 101, 0), (101, 102, 1)] {
+                assert_eq!(update(resource, None, &with_ports(old), &with_ports(new)).len(), causes, "{old} to {new}");
+            }
+        }
+    }
 }

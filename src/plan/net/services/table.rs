@@ -36,6 +36,9 @@ pub struct ServiceTable {
 /// when the service was made, and which one it is.
 type Claim = (bool, i64, ObjectKey);
 
+/// How the backends of one port can differ: whether they are IPv4, local and open to all sources, and the proxy's role.
+type Variant = (bool, bool, bool, ProxyRole);
+
 impl ServiceTable {
     /// A table with nothing but what the node answers for itself.
     pub fn new(own: BTreeMap<Frontend, Arc<Backends>>) -> Self {
@@ -57,7 +60,7 @@ impl ServiceTable {
         for (front, lead) in wanted {
             let is_own = facts.is_some_and(|facts| facts.addresses.contains(&front.address));
             let claim: Claim = (!is_own, facts.map_or(0, |facts| facts.created), key.clone());
-            self.fronts.entry(front).or_default().insert(claim.clone(), Arc::new(lead));
+            self.fronts.entry(front).or_default().insert(claim.clone(), lead);
             has.push((front, claim));
         }
         if !has.is_empty() {
@@ -107,7 +110,8 @@ pub fn node_location(node: &Arc<str>, snapshot: &Snapshot) -> NodeLocation {
 
 /// Most endpoints that each address and port of a service leads to.
 pub fn max_targets(facts: &ServiceFacts) -> usize {
-    let fronts: usize = facts.ports.iter().map(|port| facts.addresses.len() + outside(facts, port).len()).sum();
+    let addresses = facts.addresses.len() + facts.external.len();
+    let fronts: usize = facts.ports.iter().map(|port| addresses + assigned_addresses(facts, port).len()).sum();
     (MAX_SERVICE_TARGETS / fronts.max(1)).clamp(1, MAX_TARGETS)
 }
 
@@ -117,7 +121,7 @@ fn fronts(
     facts: &ServiceFacts,
     services: &Services,
     place: &NodeLocation,
-) -> BTreeMap<Frontend, Backends> {
+) -> BTreeMap<Frontend, Arc<Backends>> {
     if facts.is_delegated {
         return delegated_fronts(facts);
     }
@@ -127,13 +131,22 @@ fn fronts(
         let choice = topology::choose_among(admitted, place);
         let is_holdable = facts.hold.is_some() && port.protocol == Protocol::Tcp;
         let hold = is_holdable.then(|| HeldPort { service: key.clone(), name: Arc::clone(&port.name) });
+        // The addresses of a port share a few variants, so endpoints and source ranges are not copied for each.
+        let mut variants: Vec<(Variant, Arc<Backends>)> = Vec::new();
         let mut add = |clients, address: IpAddr, port_number, local: bool, sources: &[Cidr]| {
             let front = Frontend { clients, address, protocol: port.protocol, port: port_number };
+            let role = proxy_role(facts, &front);
+            let variant = (address.is_ipv4(), local, sources.is_empty(), role);
+            if let Some((_, backends)) = variants.iter().find(|(known, _)| variant == *known) {
+                fronts.insert(front, Arc::clone(backends));
+                return;
+            }
             let backends = lead(&choice, address, local, facts.sticky, sources, most);
-            let backends = match proxy_role(facts, &front) {
+            let backends = Arc::new(match role {
                 proxy @ ProxyRole::Serves => Backends { proxy, sources: backends.sources, ..Backends::default() },
                 proxy => Backends { proxy, hold: hold.clone(), ..backends },
-            };
+            });
+            variants.push((variant, Arc::clone(&backends)));
             fronts.insert(front, backends);
         };
         for address in &facts.addresses {
@@ -166,7 +179,7 @@ fn proxy_role(facts: &ServiceFacts, front: &Frontend) -> ProxyRole {
 }
 
 /// Exempts the cluster IPs of a Service from the rule that rejects unused addresses of the Service range.
-fn delegated_fronts(facts: &ServiceFacts) -> BTreeMap<Frontend, Backends> {
+fn delegated_fronts(facts: &ServiceFacts) -> BTreeMap<Frontend, Arc<Backends>> {
     let fronts = facts.addresses.iter().flat_map(|&address| {
         let front = move |port: &PortFacts| Frontend {
             clients: Clients::Any,
@@ -176,14 +189,20 @@ fn delegated_fronts(facts: &ServiceFacts) -> BTreeMap<Frontend, Backends> {
         };
         facts.ports.iter().map(front)
     });
-    fronts.map(|front| (front, Backends { is_delegated: true, ..Backends::default() })).collect_tree()
+    fronts.map(|front| (front, Arc::new(Backends { is_delegated: true, ..Backends::default() }))).collect_tree()
 }
 
 /// Addresses and ports by which a port is reached from outside, and who may come there.
 pub fn outside<'a>(facts: &'a ServiceFacts, port: &PortFacts) -> Vec<(IpAddr, u16, &'a [Cidr])> {
     let mut all: Vec<_> = facts.external.iter().map(|address| (*address, port.port, &[][..])).collect();
+    all.extend(assigned_addresses(facts, port));
+    all
+}
+
+/// The load balancer addresses and node ports among [`outside`].
+fn assigned_addresses<'a>(facts: &'a ServiceFacts, port: &PortFacts) -> Vec<(IpAddr, u16, &'a [Cidr])> {
     let balancer = facts.balancer.iter().filter(|address| !facts.proxy.has_lost(**address, (port.protocol, port.port)));
-    all.extend(balancer.map(|address| (*address, port.port, &*facts.sources)));
+    let mut all: Vec<_> = balancer.map(|address| (*address, port.port, &*facts.sources)).collect();
     if let Some(number) = port.node_port {
         let is_v6 = |address: &IpAddr| address.is_ipv6();
         let v4 = facts.addresses.is_empty() || !facts.addresses.iter().all(is_v6);

@@ -236,3 +236,18 @@ fn the_health_check_counts_each_ready_local_endpoint_once() {
         assert_eq!(services.ready_on_node(&service.key, "a"), expect, "{one} / {two}");
     }
 }
+
+#[test]
+fn external_ips_of_one_family_share_their_backends() {
+    let external = ["192.0.2.7", "192.0.2.8", "2001:db8::1"];
+    let object = service(json!({ "externalIPs": external }));
+    let mut services = Services::default();
+    services.put(&object);
+    services.put(&slice("one", "a1+", json!({})));
+    let mut table = ServiceTable::default();
+    table.update(&object.key, &services, &place(&[]));
+    let [first, second, ipv6] =
+        external.map(|ip| table.all().find(|(front, _)| front.address.to_string() == ip).unwrap().1);
+    assert!(Arc::ptr_eq(first, second));
+    assert_eq!((first.targets.len(), ipv6.targets.len()), (1, 0));
+}
