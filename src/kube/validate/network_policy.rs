@@ -9,22 +9,50 @@ use super::field::Field;
 use super::{names, selector, syntax};
 
 const TYPES: &[&str] = &["Ingress", "Egress"];
+/// Maximum sum of [`rule_size`] over a policy. It allows a list of 20,000 CIDRs with seven ports.
+const MAX_POLICY_SIZE: usize = 150_000;
+/// Nodes repeat the text of a selector for each port, so this many bytes of it count as another peer.
+const SELECTOR_BYTES_PER_PEER: usize = 256;
 
 /// A network policy.
 pub fn policy(policy: &Field, found: &mut Causes) {
     let spec = policy.get("spec");
     selector::selector(&spec.get("podSelector"), found);
+    let mut size = 0_usize;
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.get(direction).items() {
             rule.get("ports").items().for_each(|port| self::port(&port, found));
             rule.get(peers).items().for_each(|peer| self::peer(&peer, found));
+            size = size.saturating_add(rule_size(&rule.get(peers), &rule.get("ports")));
         }
+    }
+    if size > MAX_POLICY_SIZE {
+        // The message omits the size, so that `validate::update` tolerates it in a stored policy that shrinks.
+        let detail = format!(
+            "the number of peers and `except` entries times the number of ports, summed over all rules, may not exceed \
+             {MAX_POLICY_SIZE}; use `endPort` or wider CIDRs"
+        );
+        found.forbidden(&spec, &detail);
     }
     let types = spec.get("policyTypes");
     if types.len() > TYPES.len() {
         return found.invalid(&types, "may not specify more than two policyTypes");
     }
     types.items().for_each(|kind| found.limit(&kind, Limit::OneOf(TYPES)));
+}
+
+/// The number of matches that a node generates from a rule for each selected pod.
+fn rule_size(peers: &Field, ports: &Field) -> usize {
+    let mut size = peers.len().max(1);
+    for peer in peers.items() {
+        let block = peer.get("ipBlock");
+        if block.is_set() {
+            size += block.get("except").len();
+        } else {
+            size += peer.value().to_string().len() / SELECTOR_BYTES_PER_PEER;
+        }
+    }
+    size.saturating_mul(ports.len().max(1))
 }
 
 fn port(port: &Field, found: &mut Causes) {
@@ -137,6 +165,41 @@ pub fn changed_ranges(old: &Field, new: &Field, found: &mut Causes) {
     for (range, was) in after.items().zip(kept) {
         if range.value() != was {
             found.invalid(&range, "field is immutable");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::resource::TABLE;
+    use crate::validate::{create, update};
+
+    #[test]
+    fn network_policy_size_is_limited_unless_stored() {
+        let resource = TABLE.iter().find(|resource| resource.kind == "NetworkPolicy").unwrap();
+        let expression = json!({ "key": "a", "operator": "In", "values": vec!["v".repeat(61); 4 * 249] });
+        // Each counts as 250 peers.
+        for peers in [
+            vec![json!({ "ipBlock": { "cidr": "10.0.0.0/8" } }); 250],
+            vec![json!({ "ipBlock": { "cidr": "10.0.0.0/8", "except": vec!["10.1.0.0/16"; 249] } })],
+            vec![json!({ "podSelector": { "matchExpressions": [expression] } })],
+        ] {
+            let with_ports = |count: usize| {
+                let ports = vec![json!({ "port": 80 }); count];
+                json!({
+                    "metadata": { "name": "a", "namespace": "default", "resourceVersion": "1" },
+                    "spec": {
+                        "ingress": [{ "from": peers, "ports": ports }], "egress": [{ "to": peers, "ports": ports }],
+                    },
+                })
+            };
+            assert_eq!(create(resource, &with_ports(300)), Vec::new());
+            assert!(create(resource, &with_ports(301))[0].message.contains("may not exceed 150000"));
+            for (old, new, causes) in [(300, 301, 1), (301, 301, 0), (302, 301, 0)] {
+                assert_eq!(update(resource, None, &with_ports(old), &with_ports(new)).len(), causes, "{old} to {new}");
+            }
         }
     }
 }
