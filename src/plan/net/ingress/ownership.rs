@@ -78,8 +78,11 @@ impl SharedHosts {
     pub fn permitted<'a>(&self, claims: &[HostClaim<'a>]) -> Vec<HostClaim<'a>> {
         let Some(owner) = first_claim(claims) else { return Vec::new() };
         let of_owner = claims.iter().filter(|claim| claim.namespace() == owner.namespace());
-        let shared: BTreeSet<&str> =
-            of_owner.flat_map(|claim| &claim.ingress.shared_with).map(String::as_str).collect_tree();
+        let others = claims.iter().map(HostClaim::namespace).filter(|namespace| *namespace != owner.namespace());
+        let wanted: BTreeSet<String> = others.chain(["*"]).map(str::to_owned).collect_tree();
+        // An intersection iterates over the smaller set, so a long annotation is not read again for each host.
+        let shared = of_owner.flat_map(|claim| claim.ingress.shared_with.intersection(&wanted));
+        let shared: BTreeSet<&str> = shared.map(String::as_str).collect_tree();
         let is_permitted = |claim: &HostClaim<'_>| {
             let is_shared = || shared.contains("*") || shared.contains(claim.namespace());
             self.access(owner, *claim, is_shared) != HostAccess::Denied

@@ -1,6 +1,6 @@
 //! An Ingress in the form that the translation needs. Each version of an object is decoded and parsed once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressSpec};
@@ -15,7 +15,7 @@ use super::finding::IngressFinding;
 use super::paths::RulePath;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// The namespaces, or `*`, that may use the hosts of this Ingress.
 pub const SHARE_HOST: &str = "shoal.dev/share-host";
@@ -36,7 +36,7 @@ pub struct ParsedIngress {
     /// Whether it has a `tls` entry.
     pub has_tls: bool,
     /// The items of [`SHARE_HOST`].
-    pub shared_with: Vec<String>,
+    pub shared_with: BTreeSet<String>,
     /// Whether it has the annotation that lets it publish the dashboard.
     pub may_publish_dashboard: bool,
 }
@@ -97,7 +97,7 @@ impl ParsedIngress {
             options: if findings.is_empty() { Arc::clone(&NO_OPTIONS) } else { Arc::new(options) },
             has_tls: hosts.iter().any(|host| host.tls.is_some()),
             hosts,
-            shared_with: values::items(annotation(SHARE_HOST).unwrap_or_default()).map(str::to_owned).collect(),
+            shared_with: values::items(annotation(SHARE_HOST).unwrap_or_default()).map(str::to_owned).collect_tree(),
             may_publish_dashboard: annotation(dashboard::ANNOTATION) == Some("true"),
         };
         (parsed, findings)

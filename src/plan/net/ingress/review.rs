@@ -170,7 +170,7 @@ impl<'a> IngressReviewer<'a> {
         let owner = first.namespace();
         let is_shared = || {
             let mut sharing = self.index.sharing(owner, host).filter_map(|key| self.served(key));
-            sharing.any(|served| served.parsed.shared_with.iter().any(|name| name == "*" || name == claim.namespace()))
+            sharing.any(|served| ["*", claim.namespace()].iter().any(|name| served.parsed.shared_with.contains(*name)))
         };
         let remedy = || format!("add {} to the annotation {SHARE_HOST} of an Ingress there", claim.namespace());
         match self.lists.access(first, claim, is_shared) {

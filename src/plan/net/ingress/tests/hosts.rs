@@ -206,3 +206,15 @@ fn a_table_of_many_ingresses_shares_what_its_rules_have_in_common() {
     assert!(Arc::ptr_eq(&one.owner, &again.owner), "the Ingress is parsed once");
     assert!(Arc::ptr_eq(one.policy.as_ref().unwrap(), other.policy.as_ref().unwrap()));
 }
+
+#[test]
+fn long_share_host_list_admits_only_its_namespaces() {
+    let names: Vec<String> = (0..2000).map(|index| format!("n{index}")).collect();
+    let annotation = format!("shoal.dev/share-host={}", names.join(","));
+    let mut snapshot = enforced();
+    claim(&mut snapshot, "owner", "site", 1, ingress(CLASS, "a.test", "/>web", &annotation));
+    claim(&mut snapshot, "n1999", "site", 2, ingress(CLASS, "a.test", "/listed>web", ""));
+    claim(&mut snapshot, "n2000", "site", 3, ingress(CLASS, "a.test", "/other>web", ""));
+    assert_eq!(served_by(&snapshot, "/listed"), "n1999");
+    assert_eq!(served_by(&snapshot, "/other"), "owner");
+}
