@@ -1,11 +1,13 @@
 //! Events for services that are valid but cannot be served as written.
 
+use std::collections::BTreeMap;
+
 use rand::RngCore;
 
 use super::ingress_warnings;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::net::ingress::index::IngressIndex;
 use shoal_plan::net::services::facts::ServiceFacts;
 use shoal_plan::net::services::table::max_targets;
@@ -81,17 +83,27 @@ fn alias_loop(key: &ObjectKey, services: &Services) -> Option<String> {
 }
 
 fn shared_address(key: &ObjectKey, facts: &ServiceFacts, services: &Services) -> Option<String> {
-    facts.external.iter().find_map(|address| {
-        services.all().filter(|(other, _)| *other != key).find_map(|(other, theirs)| {
-            [&theirs.addresses, &theirs.external, &theirs.balancer].iter().find(|all| all.contains(address))?;
-            let mut ports = facts.ports.iter().map(|own| (own.protocol, own.port));
-            let (_, port) = ports.find(|own| theirs.ports.iter().any(|one| (one.protocol, one.port) == *own))?;
-            Some(format!(
-                "Service {}/{} also uses port {port} of {address}; only one of the Services receives that traffic",
-                other.namespace, other.name
-            ))
-        })
-    })
+    if facts.external.is_empty() {
+        return None;
+    }
+    // The first position of each address and port. The event names the first conflict in the order of the spec.
+    let addresses: BTreeMap<_, usize> =
+        facts.external.iter().enumerate().rev().map(|(at, ip)| (*ip, at)).collect_tree();
+    let ports: BTreeMap<_, usize> =
+        facts.ports.iter().enumerate().map(|(at, own)| ((own.protocol, own.port), at)).collect_tree();
+    let conflicts = services.all().filter(|(other, _)| *other != key).filter_map(|(other, theirs)| {
+        let all = theirs.addresses.iter().chain(&theirs.external).chain(&theirs.balancer);
+        let address = all.filter_map(|address| addresses.get(address)).min()?;
+        let port = theirs.ports.iter().filter_map(|one| ports.get(&(one.protocol, one.port))).min()?;
+        Some((*address, other, *port))
+    });
+    let (address, other, port) = conflicts.min()?;
+    let address = facts.external.get(address)?;
+    let port = facts.ports.get(port)?.port;
+    Some(format!(
+        "Service {}/{} also uses port {port} of {address}; only one of the Services receives that traffic",
+        other.namespace, other.name
+    ))
 }
 
 fn unused_endpoints(key: &ObjectKey, facts: &ServiceFacts, services: &Services) -> Option<String> {
@@ -153,5 +165,17 @@ mod tests {
             let table = service_table(&cluster.snapshot, "n");
             assert_eq!(table.all().map(|(_, backends)| backends.targets.len()).sum::<usize>(), targets);
         }
+    }
+
+    #[test]
+    fn address_conflicts_of_wide_services_name_the_first_address_and_port() {
+        let wide = |name: &str, first: u16| {
+            let addresses: Vec<_> = (0..2000).rev().map(|n| format!("198.18.{}.{}", n / 200, n % 200)).collect();
+            let ports: Vec<_> = (first..first + 2000).map(|n| json!({ "name": format!("p{n}"), "port": n })).collect();
+            service(name, json!({ "externalIPs": addresses, "ports": ports }))
+        };
+        check([wide("a", 1), wide("b", 2001)], None);
+        let cluster = check([wide("a", 1), wide("b", 1999)], Some("AddressInUse"));
+        assert!(cluster.events[0].contains("port 1999 of 198.18.9.199;"), "{:?}", cluster.events);
     }
 }
