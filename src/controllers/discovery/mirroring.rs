@@ -27,6 +27,12 @@ const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// Annotations that say something of the endpoints alone.
 const OWN: [&str; 2] =
     ["endpoints.kubernetes.io/last-change-trigger-time", "kubectl.kubernetes.io/last-applied-configuration"];
+/// Maximum size of the labels and annotations of one Endpoints object, times the number of its slices.
+const MAX_COPIED_BYTES: usize = 16 << 20;
+/// The approximate memory of a label or annotation beyond its text.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// Labels that service proxies read. New slices get them even above [`MAX_COPIED_BYTES`].
+const PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/headless", "service.kubernetes.io/service-proxy-name"];
 
 /// Copies endpoints. Its keys are services.
 #[derive(Debug, Default)]
@@ -70,9 +76,29 @@ impl Controller for Mirroring {
             && by_hand(key, snapshot)?
         {
             let view = endpoints.view::<Endpoints>()?;
-            for ((family, ports), addresses) in groups(&view) {
-                let body = slice(endpoints, family, &ports, addresses);
-                commands.extend(keep(body, &mut slices, rng)?);
+            let groups = groups(&view);
+            let copies_metadata = metadata_bytes(endpoints).saturating_mul(groups.len()) <= MAX_COPIED_BYTES;
+            if !copies_metadata {
+                let message = format!(
+                    "labels and annotations are not copied to the {} EndpointSlices, because the copies would exceed \
+                     the limit of {MAX_COPIED_BYTES} bytes",
+                    groups.len()
+                );
+                commands.push(write::event(endpoints, true, "MetadataNotMirrored", message));
+            }
+            let metadata = slice_metadata(endpoints, copies_metadata);
+            let mut existing: BTreeMap<Group, &Arc<Object>> = BTreeMap::new();
+            for object in std::mem::take(&mut slices) {
+                match group_of(object)? {
+                    Some(group) if groups.contains_key(&group) && !existing.contains_key(&group) => {
+                        existing.insert(group, object);
+                    }
+                    _ => slices.push(object),
+                }
+            }
+            for (group, addresses) in groups {
+                let body = slice(&metadata, group.0, &group.1, addresses);
+                commands.extend(keep(body, existing.get(&group).copied(), copies_metadata, rng)?);
             }
         }
         commands.extend(slices.into_iter().map(|stale| write::delete(stale)));
@@ -104,16 +130,32 @@ fn groups(endpoints: &Endpoints) -> BTreeMap<Group, BTreeMap<String, Value>> {
         let ports: Value = subset.ports.iter().flatten().map(port).collect();
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
         let waiting = subset.not_ready_addresses.iter().flatten().map(|address| (address, false));
-        for (address, ready) in ready.chain(waiting) {
-            let Ok(ip) = address.ip.parse::<IpAddr>() else { continue };
-            let family = if ip.is_ipv4() { "IPv4" } else { "IPv6" };
+        let all = ready.chain(waiting);
+        let all = all.filter_map(|(address, ready)| Some((address, address.ip.parse::<IpAddr>().ok()?, ready)));
+        let (v4, v6): (Vec<_>, Vec<_>) = all.partition(|(_, ip, _)| ip.is_ipv4());
+        for (family, addresses) in [("IPv4", v4), ("IPv6", v6)] {
+            if addresses.is_empty() {
+                continue;
+            }
             let group = groups.entry((family, ports.to_string())).or_default();
-            if group.len() < MIRRORED {
-                group.entry(ip.to_string()).or_insert_with(|| endpoint(address, ip, ready));
+            for (address, ip, ready) in addresses {
+                if group.len() < MIRRORED {
+                    group.entry(ip.to_string()).or_insert_with(|| endpoint(address, ip, ready));
+                }
             }
         }
     }
     groups
+}
+
+/// The group of a stored slice; `None` if its addresses are not IP addresses.
+fn group_of(slice: &Object) -> Result<Option<Group>, DecodeError> {
+    let body = slice.value()?;
+    let address_type = body.get("addressType").and_then(Value::as_str);
+    let family = ["IPv4", "IPv6"].into_iter().find(|family| address_type == Some(*family));
+    // Maps print their keys in sorted order, so equal ports have equal text.
+    let ports = body.get("ports").filter(|ports| !ports.is_null()).map_or_else(|| "[]".to_owned(), Value::to_string);
+    Ok(family.map(|family| (family, ports)))
 }
 
 fn port(port: &EndpointPort) -> Value {
@@ -141,45 +183,54 @@ fn endpoint(address: &EndpointAddress, ip: IpAddr, ready: bool) -> Value {
     out
 }
 
-/// The slice of a group, without a name.
-fn slice(endpoints: &Object, family: &str, ports: &str, addresses: BTreeMap<String, Value>) -> Value {
+/// The size of the labels and annotations that each slice inherits.
+fn metadata_bytes(endpoints: &Object) -> usize {
+    let annotations = endpoints.meta.annotations.iter().flatten().filter(|(name, _)| !OWN.contains(&name.as_str()));
+    let entries = endpoints.meta.labels.iter().flatten().chain(annotations);
+    entries.map(|(name, value)| name.len() + value.len() + ENTRY_OVERHEAD_BYTES).sum()
+}
+
+/// The metadata of every slice, without a name.
+fn slice_metadata(endpoints: &Object, copies_metadata: bool) -> Value {
     let mut labels = endpoints.meta.labels.clone().unwrap_or_default();
+    labels.retain(|name, _| copies_metadata || PROXY_LABELS.contains(&name.as_str()));
     labels.insert(SERVICE_NAME.into(), endpoints.key.name.to_string());
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     let mut annotations = endpoints.meta.annotations.clone().unwrap_or_default();
-    annotations.retain(|name, _| !OWN.contains(&name.as_str()));
-    let mut body = json!({
+    annotations.retain(|name, _| copies_metadata && !OWN.contains(&name.as_str()));
+    let mut metadata = json!({
+        "namespace": &*endpoints.key.namespace, "generateName": format!("{}-", endpoints.key.name),
+        "labels": labels, "ownerReferences": [owner::reference(endpoints)],
+    });
+    if !annotations.is_empty() {
+        write::set(&mut metadata, "annotations", json!(annotations));
+    }
+    metadata
+}
+
+/// The slice of a group, without a name.
+fn slice(metadata: &Value, family: &str, ports: &str, addresses: BTreeMap<String, Value>) -> Value {
+    json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
-        "metadata": {
-            "namespace": &*endpoints.key.namespace, "generateName": format!("{}-", endpoints.key.name),
-            "labels": labels, "ownerReferences": [owner::reference(endpoints)],
-        },
+        "metadata": metadata,
         "addressType": family,
         "endpoints": addresses.into_values().collect::<Vec<_>>(),
         "ports": serde_json::from_str(ports).unwrap_or(Value::Null),
-    });
-    if let Some(meta) = body.get_mut("metadata").filter(|_| !annotations.is_empty()) {
-        write::set(meta, "annotations", json!(annotations));
-    }
-    body
+    })
 }
 
-/// Brings the slice of the group that is there up to date, or makes one; takes it out of `slices`.
+/// Updates or creates the slice of a group. Without `copies_metadata`, a slice retains its labels and annotations.
 fn keep(
     mut wanted: Value,
-    slices: &mut Vec<&Arc<Object>>,
+    existing: Option<&Arc<Object>>,
+    copies_metadata: bool,
     rng: &mut dyn RngCore,
 ) -> Result<Option<Command>, DecodeError> {
-    let none = json!([]);
-    for (at, object) in slices.iter().enumerate() {
+    if let Some(object) = existing {
         let mut body = object.value()?;
-        let same_ports = body.get("ports").unwrap_or(&none) == wanted.get("ports").unwrap_or(&none);
-        if !same_ports || body.get("addressType") != wanted.get("addressType") {
-            continue;
-        }
         let before = body.clone();
         write::set(&mut body, "endpoints", wanted.get("endpoints").cloned().unwrap_or_default());
-        for field in ["labels", "annotations", "ownerReferences"] {
+        for field in ["labels", "annotations"].into_iter().filter(|_| copies_metadata).chain(["ownerReferences"]) {
             let said = wanted.pointer(&format!("/metadata/{field}")).cloned();
             match (body.get_mut("metadata").and_then(Value::as_object_mut), said) {
                 (Some(meta), Some(said)) => drop(meta.insert(field.into(), said)),
@@ -187,7 +238,6 @@ fn keep(
                 (None, _) => {}
             }
         }
-        let object = slices.remove(at);
         return Ok((body != before).then(|| write::replace(object, None, body)));
     }
     let text = |pointer: &str| wanted.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -286,5 +336,24 @@ mod tests {
         check(json!({}), |body| body["metadata"]["labels"][SKIP] = "true".into(), 0);
         check(json!({}), |body| body["metadata"]["annotations"] = json!({ ELECTION: "{}" }), 0);
         check(json!({}), |body| body["metadata"]["name"] = "nobody".into(), 0);
+    }
+
+    #[test]
+    fn mirroring_limits_copied_metadata_but_not_addresses() {
+        let mut cluster = TestCluster::new();
+        cluster.put(service(Value::Null));
+        for count in [1_usize, 70] {
+            let subsets: Vec<String> = (1..=count).map(|port| format!("10.0.0.1||{port}")).collect();
+            let mut body = endpoints(&subsets.iter().map(String::as_str).collect::<Vec<_>>());
+            body["metadata"]["annotations"] = json!({ "large": "x".repeat(250_000) });
+            body["metadata"]["labels"][PROXY_LABELS[0]] = "".into();
+            cluster.put(body);
+            cluster.settle(&[&Mirroring]);
+            let all = cluster.list(id::ENDPOINT_SLICES);
+            assert_eq!(all.len(), count);
+            assert_eq!(all.iter().filter(|one| one["metadata"]["annotations"]["large"].is_string()).count(), 1);
+            assert!(all.iter().all(|one| one["metadata"]["labels"][PROXY_LABELS[0]].is_string()));
+            assert_eq!(cluster.events.iter().any(|event| event.starts_with("MetadataNotMirrored")), count == 70);
+        }
     }
 }
