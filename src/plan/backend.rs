@@ -1,6 +1,6 @@
 //! The pods behind a service: which belong to it, and which of their ports its ports lead to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ pub fn marks(object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
 }
 
 /// The service's selector, where it has one that selects anything. One that stands for a name elsewhere leads to no pods.
-pub fn selector(service: &Service) -> Option<&std::collections::BTreeMap<String, String>> {
+pub fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
     spec.selector.as_ref().filter(|labels| !labels.is_empty())
 }
@@ -94,7 +94,7 @@ pub fn among(selected: Vec<&Arc<Object>>, service: &Service, snapshot: &Snapshot
         }
         let is_reachable = !has_lost_node && !object.pod_node().is_some_and(|node| snapshot.doubted(node));
         backends.push(Backend {
-            ports: ports.iter().filter_map(|port| resolve(port, &pod)).collect(),
+            ports: resolve_all(ports, &pod),
             serving: readiness::is_ready(&pod) && is_reachable,
             terminating: object.is_terminating(),
             object: Arc::clone(object),
@@ -154,24 +154,52 @@ pub fn addresses(pod: &Pod) -> Vec<IpAddr> {
     out
 }
 
+fn resolve_all(ports: &[ServicePort], pod: &Pod) -> Vec<BackendPort> {
+    let has_names = ports.iter().any(|port| matches!(port.target_port, Some(IntOrString::String(_))));
+    let named = if has_names { named_ports(pod) } else { BTreeMap::new() };
+    ports.iter().filter_map(|port| resolve(port, &named)).collect()
+}
+
 /// A named target port is looked up in the pod's containers; a pod that has none by that name is left out of the port.
-fn resolve(port: &ServicePort, pod: &Pod) -> Option<BackendPort> {
+fn resolve(port: &ServicePort, named: &BTreeMap<(&str, &str), i32>) -> Option<BackendPort> {
     let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".into());
     let number = match &port.target_port {
         None | Some(IntOrString::Int(0)) => port.port,
         Some(IntOrString::Int(number)) => *number,
-        Some(IntOrString::String(name)) => named_port(pod, name, &protocol)?,
+        Some(IntOrString::String(name)) => *named.get(&(name.as_str(), protocol.as_str()))?,
     };
     let name = port.name.clone().unwrap_or_default();
     Some(BackendPort { name, protocol, port: number, app_protocol: port.app_protocol.clone() })
 }
 
-fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
-    let spec = pod.spec.as_ref()?;
+/// The number of the first container port with each name and protocol.
+fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
+    let mut named = BTreeMap::new();
+    let Some(spec) = &pod.spec else { return named };
     let sidecars =
         spec.init_containers.iter().flatten().filter(|init| init.restart_policy.as_deref() == Some("Always"));
-    let mut ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
-    let found = ports
-        .find(|port| port.name.as_deref() == Some(name) && port.protocol.as_deref().unwrap_or("TCP") == protocol)?;
-    Some(found.container_port)
+    for port in spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten()) {
+        if let Some(name) = port.name.as_deref() {
+            named.entry((name, port.protocol.as_deref().unwrap_or("TCP"))).or_insert(port.container_port);
+        }
+    }
+    named
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_kube::Typed as _;
+
+    #[test]
+    fn named_target_port_resolves_to_the_first_match_of_its_protocol() {
+        let containers = [("UDP", 1), ("TCP", 2), ("TCP", 3)].map(|(protocol, number)| {
+            json!({ "name": "c", "ports": [{ "name": "web", "protocol": protocol, "containerPort": number }] })
+        });
+        let body = json!({ "metadata": {}, "spec": { "containers": containers } });
+        let pod = Pod::from_json(body.to_string().as_bytes()).unwrap();
+        let ports = ["web", "missing"]
+            .map(|name| ServicePort { target_port: Some(IntOrString::String(name.into())), ..ServicePort::default() });
+        assert_eq!(resolve_all(&ports, &pod).iter().map(|port| port.port).collect::<Vec<_>>(), [2]);
+    }
 }

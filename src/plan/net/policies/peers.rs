@@ -17,13 +17,14 @@ use crate::{Projection, readiness};
 use shoal_kube::Typed as _;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{ObjectKey, SharedSort as _};
 
 /// What pods may have in common.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PodTraits {
     /// In the order of their keys.
     labels: Box<[(Box<str>, Box<str>)]>,
+    /// Sorted by name.
     ports: Box<[(Box<str>, Protocol, u16)]>,
 }
 
@@ -61,17 +62,26 @@ impl PodTraits {
             let protocol = Protocol::parse(port.protocol.as_deref().unwrap_or("TCP"))?;
             Some((port.name.as_deref()?.into(), protocol, u16::try_from(port.container_port).ok()?))
         });
-        Self { labels: labels.collect(), ports: ports.collect() }
+        let mut traits = Self { labels: labels.collect(), ports: ports.collect() };
+        traits.sort_ports();
+        traits
     }
 
     /// The value of a label.
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.labels.iter().find(|(known, _)| **known == *key).map(|(_, value)| &**value)
+        let index = self.labels.binary_search_by(|(known, _)| (**known).cmp(key)).ok()?;
+        self.labels.get(index).map(|(_, value)| &**value)
     }
 
     /// The numbers of the ports that have this name.
     pub fn ports(&self, name: &str, protocol: Protocol) -> impl Iterator<Item = u16> {
-        self.ports.iter().filter(move |port| *port.0 == *name && port.1 == protocol).map(|port| port.2)
+        let first = self.ports.partition_point(|port| *port.0 < *name);
+        let named = self.ports.iter().skip(first).take_while(move |port| *port.0 == *name);
+        named.filter(move |port| port.1 == protocol).map(|port| port.2)
+    }
+
+    fn sort_ports(&mut self) {
+        self.ports.shared_sort_by(|one, other| one.0.cmp(&other.0));
     }
 }
 
@@ -188,7 +198,9 @@ impl From<PodDirectory> for StoredPods {
 impl From<StoredPods> for PodDirectory {
     fn from(stored: StoredPods) -> Self {
         let mut directory = Self::default();
-        for (traits, pods) in stored.0 {
+        for (mut traits, pods) in stored.0 {
+            // Earlier releases store and send the ports in the order of the pod's spec.
+            Arc::make_mut(&mut traits).sort_ports();
             for (namespace, name, addresses) in pods {
                 directory.insert(&namespace, &name, PeerPod { traits: Arc::clone(&traits), addresses });
             }
@@ -221,5 +233,19 @@ mod tests {
         assert_eq!(["a", "a", "b", "c"].map(|name| directory.take_out(&key(name))), [true, false, true, true]);
         assert!(directory.is_empty() && directory.traits.is_empty());
         assert_eq!(size_of::<PeerPod>(), 24);
+    }
+
+    #[test]
+    fn pod_directory_finds_labels_and_ports_that_were_stored_unsorted() {
+        let traits = PodTraits {
+            labels: ["a", "b", "c"].into_iter().map(|key| (key.into(), key.into())).collect(),
+            ports: ["z", "a", "z", "m"].into_iter().zip(1..).map(|(name, n)| (name.into(), Protocol::Tcp, n)).collect(),
+        };
+        let pods = vec![("n".into(), "p".into(), Addresses::default())];
+        let directory = PodDirectory::from(StoredPods(BTreeMap::from([(Arc::new(traits), pods)])));
+        let traits = directory.within("n").next().unwrap().traits();
+        assert_eq!(["a", "bb", "c"].map(|key| traits.label(key)), [Some("a"), None, Some("c")]);
+        let numbers = ["a", "b", "z"].map(|name| traits.ports(name, Protocol::Tcp).collect::<Vec<_>>());
+        assert_eq!(numbers, [vec![2], vec![], vec![1, 3]]);
     }
 }
