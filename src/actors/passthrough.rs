@@ -105,7 +105,7 @@ impl PassThrough {
         }
         let voters = self.store.members().into_iter().filter(|replica| replica.standing != ReplicaRole::Learner);
         let servers = ApiServers(voters.map(|replica| replica.node).collect_tree());
-        // The controller reacts to a change of any Node.
+        // Each controller that reads this input reacts to a change of any Node.
         cache.set_input(servers, |snapshot| snapshot.list(id::NODES, None).take(1).cloned().collect());
     }
 

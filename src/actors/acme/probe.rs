@@ -18,8 +18,8 @@ use tokio_rustls::TlsConnector;
 
 use shoal_api::client::{ServerTrust, TlsSettings};
 use shoal_controllers::networking::ingress_status::LISTENS;
+use shoal_controllers::networking::ingress_status::role::chosen_nodes;
 use shoal_kube::object::Object;
-use shoal_kube::resource::id;
 use shoal_plan::cluster::registration;
 use shoal_plan::net::acme::stored::{Challenge, ChallengeKind, Order};
 use shoal_plan::{Snapshot, readiness, select};
@@ -67,7 +67,7 @@ fn ingress_nodes(snapshot: &Snapshot, kind: ChallengeKind) -> Vec<(String, Socke
         let ip = *registration::internal_addresses(node).first()?;
         (is_ready && !snapshot.is_unavailable(&node.key.name)).then_some(SocketAddr::new(ip, port))
     };
-    snapshot.list(id::NODES, None).filter_map(|node| Some((node.key.name.to_string(), address(node)?))).collect()
+    chosen_nodes(snapshot).filter_map(|node| Some((node.key.name.to_string(), address(node)?))).collect()
 }
 
 /// Returns `name` if the node answers all challenges.

@@ -1,5 +1,7 @@
 //! Where Ingresses are reached: the addresses of the nodes whose proxies listen.
 
+pub mod role;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -102,7 +104,7 @@ fn is_abandoned(object: &Object, view: &Ingress, snapshot: &Snapshot) -> bool {
 
 fn proxy_addresses(snapshot: &Snapshot) -> Result<BTreeSet<IpAddr>, DecodeError> {
     let mut addresses = BTreeSet::new();
-    for node in snapshot.list(id::NODES, None).filter(|node| select::annotation(node, LISTENS).is_some()) {
+    for node in role::chosen_nodes(snapshot).filter(|node| select::annotation(node, LISTENS).is_some()) {
         let node = node.view::<Node>()?;
         addresses.extend(IpFamily::ALL.into_iter().filter_map(|family| address_of(&node, family)));
     }
@@ -118,6 +120,7 @@ fn shown(ingress: &Ingress) -> BTreeSet<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::kubernetes_service::ApiServers;
     use crate::networking::ingress_class::OwnIngressClass;
     use crate::networking::ingress_class::tests::configure;
     use crate::tests::TestCluster;
@@ -162,6 +165,36 @@ mod tests {
             cluster.settle(&[&OwnIngressClass, &IngressStatus]);
             let status = |name| cluster.value(&ObjectKey::new(id::INGRESSES, "shop", name))["status"].clone();
             assert_eq!(["web", "old"].map(|name| status(name)["loadBalancer"]["ingress"].is_array()), expected);
+        }
+    }
+
+    #[test]
+    fn ingress_addresses_are_only_those_of_chosen_nodes() {
+        for (labelled, voters, expected) in [
+            ("", Some("voter"), &[1][..]),
+            ("", Some("voter standby"), &[1, 2]),
+            ("worker", Some("voter"), &[3]),
+            ("", Some(""), &[1, 2]),
+            ("", None, &[1, 2]),
+        ] {
+            let mut cluster = TestCluster::new();
+            for (name, host, replica) in [("voter", 1, "7"), ("standby", 2, "8"), ("worker", 3, "0")] {
+                let labels = json!({ "shoal.dev/ingress": (name == labelled).to_string() });
+                let annotations = json!({ LISTENS: "80,443", "shoal.dev/replica": replica });
+                cluster.put(json!({
+                    "apiVersion": "v1", "kind": "Node",
+                    "metadata": { "name": name, "labels": labels, "annotations": annotations },
+                    "status": {
+                        "addresses": [{ "type": "InternalIP", "address": format!("192.0.2.{host}") }],
+                        "conditions": [{ "type": "Ready", "status": "True" }],
+                    },
+                }));
+            }
+            if let Some(voters) = voters {
+                cluster.snapshot.set_input(ApiServers(voters.split_whitespace().map(str::to_owned).collect()));
+            }
+            let expected: BTreeSet<_> = expected.iter().map(|host: &u8| IpAddr::from([192, 0, 2, *host])).collect();
+            assert_eq!(proxy_addresses(&cluster.snapshot).unwrap(), expected, "{labelled:?} {voters:?}");
         }
     }
 }

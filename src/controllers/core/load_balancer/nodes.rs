@@ -1,15 +1,16 @@
 //! Load balancers at the nodes' own addresses, and the nodes that hold the proxy's pool addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 
 use super::offer::{self, Offer};
 use super::proxy_ports;
+use crate::networking::ingress_status::role::chosen_nodes;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::IpFamily;
+use shoal_model::{CollectTree as _, IpFamily};
 use shoal_plan::cluster::roles::labels::CONTROL_PLANE;
 use shoal_plan::net::ingress::NODE_LABEL;
 use shoal_plan::net::services::Services;
@@ -40,12 +41,17 @@ pub fn offer(object: &Object, service: &Service, snapshot: &Snapshot) -> Result<
         endpoints.filter(|one| one.ready).any(|one| one.node.as_deref() == Some(node))
     };
     let families = backend::families(service);
+    let chosen = chosen_names(snapshot);
     let mut addresses = BTreeMap::new();
     for node in snapshot.list(id::NODES, None) {
         let typed = node.view::<Node>()?;
         if select::label(node, EXCLUDED).is_none() && (!offer::is_local(service) || has_endpoint(&node.key.name)) {
-            let own = families.iter().filter_map(|family| address_of(&typed, *family));
-            addresses.extend(own.map(|address| (address, balancer::proxy_ports(node))));
+            for address in families.iter().filter_map(|family| address_of(&typed, *family)) {
+                // The proxy of a former voter listens for some more minutes, so any node may withdraw its own address.
+                if chosen.contains(&*node.key.name) || !addresses.contains_key(&address) {
+                    addresses.insert(address, balancer::proxy_ports(node));
+                }
+            }
         }
     }
     Ok(proxy_ports::divide(object, service, &addresses, snapshot))
@@ -54,10 +60,11 @@ pub fn offer(object: &Object, service: &Service, snapshot: &Snapshot) -> Result<
 /// The Ready nodes that may hold an address of the proxy, separated by commas: those whose proxy
 /// listens, or else those whose proxy would. Empty if any node may.
 pub fn proxy_nodes(snapshot: &Snapshot) -> String {
-    let tiers: [fn(&Object) -> bool; 3] = [
-        |node| select::annotation(node, INGRESS_PORTS).is_some(),
-        |node| select::label(node, NODE_LABEL) == Some("true"),
-        |node| select::label(node, CONTROL_PLANE).is_some(),
+    let chosen = chosen_names(snapshot);
+    let tiers: [&dyn Fn(&Object) -> bool; 3] = [
+        &|node: &Object| chosen.contains(&*node.key.name) && select::annotation(node, INGRESS_PORTS).is_some(),
+        &|node: &Object| select::label(node, NODE_LABEL) == Some("true"),
+        &|node: &Object| select::label(node, CONTROL_PLANE).is_some(),
     ];
     let is_ready = |node: &Object| node.view::<Node>().is_ok_and(|node| readiness::is_node_ready(&node));
     let names = tiers.into_iter().map(|is_member| {
@@ -73,4 +80,8 @@ pub fn address_of(node: &Node, family: IpFamily) -> Option<IpAddr> {
     ["ExternalIP", "InternalIP"].into_iter().find_map(|kind| {
         all.iter().filter(|one| one.type_ == kind).filter_map(|one| one.address.parse().ok()).find(|ip| family.has(*ip))
     })
+}
+
+fn chosen_names(snapshot: &Snapshot) -> BTreeSet<&str> {
+    chosen_nodes(snapshot).map(|node| &*node.key.name).collect_tree()
 }

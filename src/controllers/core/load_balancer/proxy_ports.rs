@@ -12,9 +12,9 @@ use k8s_openapi::api::core::v1::Service;
 use serde_json::Value;
 
 use super::offer::{self, Assignment, Offer};
+use crate::networking::ingress_status::role::chosen_nodes;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
-use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, ObjectKey, ResourceId, SharedSort as _};
 use shoal_plan::net::services::balancer::{self, PortDivision, TransportPort, reason};
 use shoal_plan::net::{Protocol, ingress};
@@ -75,8 +75,7 @@ fn lost_ports(
     claims: &[Claim<'_>],
     snapshot: &Snapshot,
 ) -> BTreeSet<TransportPort> {
-    let listening: BTreeSet<_> =
-        snapshot.list(id::NODES, None).flat_map(|node| balancer::proxy_ports(node)).collect_tree();
+    let listening: BTreeSet<_> = chosen_nodes(snapshot).flat_map(balancer::proxy_ports).collect_tree();
     let recorded = PortDivision::of(service).unwrap_or_default();
     let is_lost = |port: &TransportPort| {
         let is_taken = listening.contains(port) && !recorded.service.contains(port);

@@ -244,6 +244,10 @@ fn proxy_address_is_held_by_a_node_whose_proxy_listens() {
     for node in &nodes[2..] {
         lab.edit(node, |node| node["metadata"]["annotations"] = listening());
     }
+    assert_eq!(lab.holders(), ["b"], "a report without the label has no effect");
+    for node in &nodes[2..] {
+        lab.edit(node, |node| node["metadata"]["labels"] = json!({ "shoal.dev/ingress": "true" }));
+    }
     // A suspicion moves the address without a write.
     for (suspected, holder) in [("c", "d"), ("d", "c")] {
         lab.cluster.doubt(vec![suspected.to_owned()]);
@@ -333,4 +337,14 @@ fn edited_older_service_takes_no_port_from_the_proxy() {
     // The controller of 0.1.0 rewrites the addresses without their ports, and leaves the condition.
     lab.cluster.edit(&web, |service| service["status"]["loadBalancer"]["ingress"] = json!([{ "ip": "192.0.2.1" }]));
     assert_eq!(lab.frontends("192.0.2.1"), [(22, ProxyRole::Yields), (80, ProxyRole::None)]);
+}
+
+#[test]
+fn proxy_ports_of_a_node_that_was_not_chosen_take_no_port_from_a_service() {
+    let (mut lab, none) = (Lab::new(&[]), json!({}));
+    lab.cluster.snapshot.set_input(crate::core::kubernetes_service::ApiServers(["a".to_owned()].into()));
+    lab.put(node("a", "192.0.2.1", &none));
+    lab.put(node("b", "192.0.2.2", &listening()));
+    let web = lab.add(service("web", &none, &[80], &none));
+    assert_eq!(lab.addresses(&web), "192.0.2.1 192.0.2.2");
 }

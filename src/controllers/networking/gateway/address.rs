@@ -13,6 +13,7 @@ use super::spec::GatewaySpec;
 use super::status::Problem;
 use crate::core::load_balancer::{POOL_CLASS, address_of};
 use crate::networking::ingress_status::LISTENS;
+use crate::networking::ingress_status::role::chosen_nodes;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, CollectTree as _, IpFamily, ObjectKey};
@@ -39,7 +40,7 @@ pub struct IngressNodes {
 impl IngressNodes {
     pub fn read(snapshot: &Snapshot) -> Self {
         let mut nodes = Self::default();
-        for object in snapshot.list(id::NODES, None) {
+        for object in chosen_nodes(snapshot) {
             let errors = select::annotation(object, PORT_ERRORS);
             let is_serving = errors.or(select::annotation(object, LISTENS)).is_some();
             let Some(node) = is_serving.then(|| object.view::<Node>().ok()).flatten() else { continue };

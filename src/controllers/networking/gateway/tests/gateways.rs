@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::rig::{NODE, Rig, connect, definitions, get, listener, settings, to, with};
-use crate::networking::gateway::address::PORT_ERRORS;
+use crate::networking::gateway::address::{IngressNodes, PORT_ERRORS};
 use crate::networking::gateway::controller::Gateways;
 use crate::networking::gateway::table::{hosts_before_ingresses, tls_hosts};
 use crate::tests::TestCluster;
@@ -231,4 +231,15 @@ fn gateway_gets_a_pool_address_through_its_service() {
     rig.add("GatewayClass", "/other", json!({ "controllerName": "example.com/other" }));
     rig.settle();
     assert!(rig.cluster.snapshot.get(&service).is_none());
+}
+
+#[test]
+fn gateway_ignores_the_reports_of_a_node_that_was_not_chosen() {
+    let mut rig = Rig::new();
+    rig.node(&json!({ PORT_ERRORS: "tcp/22" }));
+    for (voter, expected) in [("n", 1), ("other", 0)] {
+        rig.cluster.snapshot.set_input(crate::core::kubernetes_service::ApiServers([voter.to_owned()].into()));
+        let nodes = IngressNodes::read(&rig.cluster.snapshot);
+        assert_eq!([nodes.addresses.len(), nodes.failed_to_bind((false, 22)).len()], [expected; 2]);
+    }
 }

@@ -1,0 +1,27 @@
+//! Decides which nodes the cluster has chosen to serve Ingresses and Gateways.
+//!
+//! Any node can write the annotations that report its proxy's ports, so they can only confirm this role. Each node
+//! applies the same rule to itself in `actors::edge_process::routes`.
+
+use crate::core::kubernetes_service::ApiServers;
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_plan::cluster::roles::is_worker;
+use shoal_plan::net::ingress::NODE_LABEL;
+use shoal_plan::{Snapshot, select};
+
+/// The Nodes with the Ingress label, or the voters if no Node has it.
+pub fn chosen_nodes(snapshot: &Snapshot) -> impl Iterator<Item = &Object> {
+    let has_labels = snapshot.list(id::NODES, None).any(|node| is_labelled(node));
+    let voters = snapshot.input::<ApiServers>().filter(|voters| !voters.0.is_empty());
+    snapshot.list(id::NODES, None).map(|node| &**node).filter(move |node| match voters {
+        _ if has_labels => is_labelled(node),
+        Some(voters) => voters.0.contains(&*node.key.name),
+        // Raft has not reported its membership yet. No voter's address may be withdrawn because of that.
+        None => !is_worker(node),
+    })
+}
+
+fn is_labelled(node: &Object) -> bool {
+    select::label(node, NODE_LABEL) == Some("true")
+}
