@@ -35,7 +35,7 @@ use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
 use shoal_plan::cluster::quorum::{self, NodeHealth, QuorumPolicy, Replica, Step};
-use shoal_plan::cluster::roles::Eligibility;
+use shoal_plan::cluster::roles::{Eligibility, confirmed_zone};
 use shoal_store::raft::ReplicaRole;
 use shoal_store::{Fence, Store, level};
 use shoal_view::ObjectCache;
@@ -224,6 +224,8 @@ impl QuorumController {
         let held = self.key_holders.held();
         let replica = |one: shoal_store::raft::Replica| {
             let member = view.members.get(&NodeId(one.node.as_str().into()));
+            let zone = member.map_or("", |member| member.meta.zone.as_str());
+            let object = snapshot.get(&ObjectKey::new(id::NODES, "", &one.node));
             let goes = leaving.contains_key(&one.node) || (replaceable && barred(&one.node));
             let health = if goes { NodeHealth::Leaving } else { health(view, &one.node, since) };
             let mine = one.raft_id == self.store.raft_id();
@@ -233,7 +235,7 @@ impl QuorumController {
                 leads: mine,
                 holds_key: mine || (held.is_some() && leader_state.holds_key.get(&one.raft_id).copied() == held),
                 lag: one.lag.unwrap_or(u64::MAX),
-                zone: member.map(|member| member.meta.zone.clone()).unwrap_or_default(),
+                zone: object.map_or(zone, |object| confirmed_zone(object, zone)).to_owned(),
                 node: one.node,
                 health,
             }

@@ -42,6 +42,8 @@ const ASK_WITHIN: Duration = Duration::from_secs(30);
 const CALL: Duration = Duration::from_secs(5);
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Maximum number of gossiped workers that one round calls.
+const WORKERS_PER_ROUND: usize = 4;
 
 /// Why it did not begin anew. The store is where it was.
 #[derive(Debug, thiserror::Error)]
@@ -204,18 +206,21 @@ pub async fn ask_as_worker(remembered: &Remembered, mesh: &Mesh) -> Result<u64, 
 async fn request_id(remembered: &Remembered, mesh: &Mesh, timeout: Duration) -> Result<u64, Error> {
     let until = Instant::now() + ASK_WITHIN;
     let mut last = "no node was reachable".to_owned();
+    let mut round = 0;
     while Instant::now() < until {
         // Whoever is remembered, and whoever gossip has found since.
         let view = mesh.view().borrow().clone();
         let found = view.reachable().map(|member| member.node.clone()).filter(|node| *node != view.me);
         let known = remembered.peers.keys().map(|node| NodeId(node.as_str().into()));
         let role = |node: &NodeId| view.members.get(node).map(|member| (member.meta.role, member.life));
-        let others = known.chain(found).filter(|node| !matches!(role(node), Some((GossipRole::Worker, _))));
-        let voters_first = others.map(|node| (role(&node) != Some((GossipRole::Voter, Life::Alive)), node));
-        for (_, node) in voters_first.collect_tree::<BTreeSet<_>>() {
+        let nodes = call_order(&known.chain(found).collect_tree::<BTreeSet<_>>(), &role, round);
+        round += 1;
+        for node in nodes {
             let to = Address::new(&node, AuthorityCalls::ACTOR);
             match mesh.call::<AuthorityCalls>(&to, AuthorityRequest::Renumber, timeout).await {
                 Ok(AuthorityResponse::Number(number)) if mesh.links().votes(&node) => return Ok(number),
+                // The rejection by a real worker would hide the cause.
+                _ if matches!(role(&node), Some((GossipRole::Worker, _))) => {}
                 Ok(_) => last = format!("unexpected response from {node}"),
                 // Not the leader.
                 Err(CallError::Refused(shoal_mesh::address::Rejection::Busy)) => {
@@ -227,6 +232,28 @@ async fn request_id(remembered: &Remembered, mesh: &Mesh, timeout: Duration) -> 
         tokio::time::sleep(PAUSE).await;
     }
     Err(Error::Nobody { last })
+}
+
+/// The nodes that a round calls: live voters, other replicas, and then the next few live workers. Any member can forge
+/// a gossiped role, so one of those workers may be the leader.
+fn call_order(
+    nodes: &BTreeSet<NodeId>,
+    role: &dyn Fn(&NodeId) -> Option<(GossipRole, Life)>,
+    round: usize,
+) -> Vec<NodeId> {
+    let mut voters = Vec::new();
+    let mut others = Vec::new();
+    let mut workers = Vec::new();
+    for node in nodes {
+        match role(node) {
+            Some((GossipRole::Voter, Life::Alive)) => voters.push(node),
+            Some((GossipRole::Worker, Life::Alive)) => workers.push(node),
+            Some((GossipRole::Worker, _)) => {}
+            _ => others.push(node),
+        }
+    }
+    others.extend_from_slice(workers.chunks(WORKERS_PER_ROUND).cycle().nth(round).unwrap_or_default());
+    voters.into_iter().chain(others).cloned().collect()
 }
 
 /// Whether a store's directory has nothing that was ever acknowledged.
@@ -370,5 +397,18 @@ mod tests {
         assert_eq!(kept.len(), 1);
         assert_eq!(std::fs::read_to_string(kept[0].join("replica")).unwrap(), "2");
         assert!(!data.path().join("store").exists());
+    }
+
+    #[test]
+    fn rejoin_calls_gossiped_workers_last_and_in_turns() {
+        let nodes = BTreeSet::from(["1", "2", "3", "4", "5", "d", "u", "v"].map(|name| NodeId(name.into())));
+        let role = |node: &NodeId| match &*node.0 {
+            "d" => Some((GossipRole::Worker, Life::Dead)),
+            "u" => None,
+            "v" => Some((GossipRole::Voter, Life::Alive)),
+            _ => Some((GossipRole::Worker, Life::Alive)),
+        };
+        let order = |round| call_order(&nodes, &role, round).iter().map(|node| &*node.0).collect::<String>();
+        assert_eq!([0, 1, 2].map(order), ["vu1234", "vu5", "vu1234"]);
     }
 }

@@ -103,6 +103,13 @@ impl RoleHolder {
             snapshot.list(id::NODES, None).all(|other| own.meta.creation_timestamp <= other.meta.creation_timestamp)
         };
         let is_founder = joined.is_empty() && object.is_some_and(|object| is_oldest(object));
+        // The leader registers every node but the founder. A Node without that record was deleted, possibly with a
+        // label that barred it, and then created by the node itself. Only an administrator's label makes it eligible.
+        let is_recreated = !is_founder && noted(REPLICA).is_none() && object.is_some_and(|object| object.is_readable());
+        let eligibility = match eligibility {
+            Eligibility::Eligible if is_recreated && role == NodeRole::Worker => Eligibility::Barred,
+            other => other,
+        };
         Self { node: node.to_owned(), role, health, eligibility, zone, joined, is_founder }
     }
 
@@ -134,6 +141,16 @@ pub fn workers(snapshot: &Snapshot) -> impl Iterator<Item = &Object> {
 /// Whether a Node is registered as a worker.
 pub fn is_worker(node: &Object) -> bool {
     select::annotation(node, REPLICA) == Some("0")
+}
+
+/// The zone of a replica. Any member can forge gossip, so `gossiped` only chooses among the zones that the Node has.
+///
+/// The label alone must not decide: a cloud provider sets it too, and an upgrade would then replace voters.
+pub fn confirmed_zone<'a>(node: &'a Object, gossiped: &'a str) -> &'a str {
+    let joined = select::annotation(node, ZONE);
+    let label = select::label(node, "topology.kubernetes.io/zone");
+    let is_confirmed = label == Some(gossiped) || joined.unwrap_or_default() == gossiped;
+    if is_confirmed { gossiped } else { joined.or(label).unwrap_or_default() }
 }
 
 /// Notes what a node has said at its join, and cannot take back.

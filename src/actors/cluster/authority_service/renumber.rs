@@ -3,11 +3,11 @@
 
 use super::{AuthorityService, refused};
 use crate::cluster::authority_client::AuthorityResponse;
-use shoal_kube::resource::id;
 use shoal_mesh::address::Rejection;
-use shoal_model::{NodeId, ObjectKey};
+use shoal_model::NodeId;
 use shoal_plan::cluster::joining;
-use shoal_plan::cluster::roles::Eligibility;
+use shoal_plan::cluster::quorum::NodeHealth;
+use shoal_plan::cluster::roles::{Eligibility, NodeRole, RoleHolder};
 use shoal_store::WORKER;
 
 impl AuthorityService {
@@ -16,12 +16,16 @@ impl AuthorityService {
     pub(super) async fn renumber(&self, from: &NodeId) -> Result<AuthorityResponse, Rejection> {
         let _turn = self.turn.lock().await;
         self.see_everything().await.map_err(refused)?;
-        let known = joining::registered(&self.cache.snapshot(), &from.0);
+        let snapshot = self.cache.snapshot();
+        let known = joining::registered(&snapshot, &from.0);
         let known = known.ok_or_else(|| Rejection::Forbidden(format!("{from} is not a node of this cluster")))?;
         let had_one = self.store.members().iter().any(|replica| *replica.node == *from.0);
-        let node = self.cache.snapshot().get(&ObjectKey::new(id::NODES, "", &from.0)).cloned();
-        let may =
-            known.replica != Some(WORKER) && node.is_some_and(|node| Eligibility::of(&node) != Eligibility::Barred);
+        let holder = RoleHolder::new(&snapshot, &from.0, NodeRole::Worker, NodeHealth::Well);
+        let may = known.replica != Some(WORKER) && holder.eligibility != Eligibility::Barred;
+        if !had_one && !may && known.replica.is_none() {
+            // Registering a recreated Node would make it eligible for promotion.
+            return Ok(AuthorityResponse::Number(WORKER));
+        }
         let replica = had_one || (may && self.has_room());
         let raft_id = self.register(from, Some(&known), &known.pod_cidr, replica, &[]).await.map_err(refused)?;
         tracing::info!(node = %from, replica = raft_id, "a node rejoins with a new replica");

@@ -103,12 +103,13 @@ impl Follower {
     fn candidates(&self) -> Vec<NodeId> {
         let view = self.mesh.view().borrow().clone();
         let zone = view.members.get(&view.me).map(|me| &me.meta.zone);
-        let others = view.reachable().filter(|one| one.node != view.me && one.meta.role != GossipRole::Worker);
+        let others = view.reachable().filter(|one| one.node != view.me);
         let known = others.filter_map(|one| {
             let (node, well) = (one.node.to_string(), self.is_replica(&one.node));
             (well || one.meta.role == GossipRole::Voter).then(|| Upstream {
                 node,
-                well,
+                // Any member can forge a gossiped role, so it must not exclude a replica.
+                well: well && one.meta.role != GossipRole::Worker,
                 near: Some(&one.meta.zone) == zone,
             })
         });

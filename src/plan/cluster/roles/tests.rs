@@ -96,3 +96,37 @@ fn every_cluster_comes_to_rest_with_no_place_free_that_a_worker_could_take() {
         assert!(!could || replicas.iter().filter(|one| one.counts(&POLICY)).count() == 5, "{words}");
     }
 }
+
+fn node_object(name: &str, year: u16, annotations: &serde_json::Value, labels: &serde_json::Value) -> Object {
+    let created = format!("{year}-01-01T00:00:00Z");
+    let body = json!({ "metadata": {
+        "name": name, "uid": name, "creationTimestamp": created, "annotations": annotations, "labels": labels,
+    } });
+    Object::new(ObjectKey::new(id::NODES, "", name), shoal_model::Revision(1), body.to_string().into()).unwrap()
+}
+
+#[test]
+fn recreated_node_of_a_worker_is_barred_until_it_is_labelled() {
+    let none = json!({});
+    for (case, year, annotations, labels, role, expected) in [
+        ("recreated", 2026, &none, &none, NodeRole::Worker, Eligibility::Barred),
+        ("labelled", 2026, &none, &json!({ CONTROL: "true" }), NodeRole::Worker, Eligibility::Preferred),
+        ("registered", 2026, &json!({ REPLICA: "0" }), &none, NodeRole::Worker, Eligibility::Eligible),
+        ("a replica", 2026, &none, &none, NodeRole::Standby, Eligibility::Eligible),
+        ("the founder", 2024, &none, &none, NodeRole::Worker, Eligibility::Eligible),
+    ] {
+        let mut snapshot = Snapshot::default();
+        snapshot.put(node_object("a", 2025, &none, &none).into());
+        snapshot.put(node_object("b", year, annotations, labels).into());
+        assert_eq!(RoleHolder::new(&snapshot, "b", role, NodeHealth::Well).eligibility, expected, "{case}");
+    }
+}
+
+#[test]
+fn gossiped_zone_counts_only_if_the_node_has_it() {
+    let labels = json!({ "topology.kubernetes.io/zone": "new" });
+    let node = node_object("a", 2026, &json!({ ZONE: "old" }), &labels);
+    assert_eq!(["old", "new", "forged", ""].map(|zone| confirmed_zone(&node, zone)), ["old", "new", "old", "old"]);
+    let founder = node_object("a", 2026, &json!({}), &labels);
+    assert_eq!(["new", "forged", ""].map(|zone| confirmed_zone(&founder, zone)), ["new", "new", ""]);
+}
