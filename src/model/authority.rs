@@ -165,6 +165,26 @@ pub enum RotationStep {
     Forget(Fingerprint),
 }
 
+/// Limits the wait for nodes that report a certificate of the old CA, because a node can report any expiry.
+///
+/// The time of the switch is not stored, so the limit counts from when this process first saw the new CA sign.
+#[derive(Debug, Default)]
+pub struct RetirementTimer(Option<(Fingerprint, Timestamp)>);
+
+impl RetirementTimer {
+    /// Like [`next`], but drops the old CA once every node certificate that it signed must have expired.
+    pub fn next_step(&mut self, input: &RotationInput<'_>, now: Timestamp) -> RotationStep {
+        let RotationPhase::SignNew { old } = phase(input.bundle) else { return next(input, now) };
+        let running = self.0.filter(|(key, _)| *key == old);
+        let deadline = running.map_or(now + input.lifetime + SETTLE, |(_, deadline)| deadline);
+        self.0 = Some((old, deadline));
+        match retire(input, old, now) {
+            RotationStep::Wait { until } if now < deadline => RotationStep::Wait { until: until.min(Some(deadline)) },
+            _ => RotationStep::Forget(old),
+        }
+    }
+}
+
 /// Where the replacement stands, by the bundle alone.
 pub fn phase(bundle: &[TrustedAuthority]) -> RotationPhase {
     let Some((signing, others)) = bundle.split_first() else { return RotationPhase::Steady };
@@ -350,5 +370,26 @@ mod tests {
         assert_eq!(decide(&bundle, &[renewed.clone(), late], None, false), wait);
         assert_eq!(decide(&bundle, &[renewed, over], None, false), RotationStep::Forget(OLD));
         assert_eq!(decide(&bundle[..1], &[], None, false), decide(&[authority(NEW, NOW)], &[], None, false));
+    }
+
+    #[test]
+    fn retirement_waits_one_certificate_lifetime_whatever_a_node_reports() {
+        let mut timer = RetirementTimer::default();
+        // Each switch comes long after the new CA was generated.
+        for (old, start) in [(OLD, NOW + DAY * 100), (Fingerprint([3; 32]), NOW + DAY * 200)] {
+            let input = RotationInput {
+                bundle: &[authority(NEW, NOW), authority(old, BEFORE)],
+                nodes: &BTreeMap::from([node("a", old, &[], NOW + DAY * 3000)]),
+                successor: None,
+                asked: false,
+                lifetime: DAY,
+                overlap: Duration::ZERO,
+                down: &BTreeSet::new(),
+            };
+            let deadline = start + DAY + SETTLE;
+            let wait = RotationStep::Wait { until: Some(deadline) };
+            let steps = [start, start + DAY, deadline].map(|now| timer.next_step(&input, now));
+            assert_eq!(steps, [wait, wait, RotationStep::Forget(old)]);
+        }
     }
 }

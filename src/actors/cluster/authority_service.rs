@@ -33,6 +33,7 @@ use shoal_mesh::identity::{Identity, Lifetimes, LiveIdentity, NodeRequest, Signi
 use shoal_mesh::join::{ClusterNetwork, JoinAnswer, encode};
 use shoal_mesh::member::SharedView;
 use shoal_mesh::router::Handler;
+use shoal_model::authority::RetirementTimer;
 use shoal_model::{IpRanges, NodeId};
 use shoal_plan::cluster::joining;
 use shoal_store::Store;
@@ -67,6 +68,7 @@ pub struct AuthorityService {
     pub terms: JoinPolicy,
     lease: Arc<LeaderLease>,
     holds_key: Arc<AtomicBool>,
+    retirement: Mutex<RetirementTimer>,
     turn: tokio::sync::Mutex<()>,
     waiting: tokio::sync::Semaphore,
 }
@@ -131,6 +133,7 @@ impl AuthorityService {
             addresses,
             terms,
             holds_key,
+            retirement: Mutex::default(),
             turn: tokio::sync::Mutex::new(()),
             waiting: tokio::sync::Semaphore::new(MAX_WAITING),
         })

@@ -52,7 +52,8 @@ impl AuthorityService {
         for _ in 0..MAX_STEPS {
             let state = self.rotation_state()?;
             let successor = self.identity.lock().successor().map(shoal_mesh::identity::SigningAuthority::fingerprint);
-            let step = authority::next(&state.input(successor, self.terms.lifetimes.node), self.world.clock.now());
+            let input = state.input(successor, self.terms.lifetimes.node);
+            let step = self.retirement.lock().next_step(&input, self.world.clock.now());
             // The next leader must be able to go on from here.
             if !self.holds_key.load(Ordering::Relaxed) {
                 return self.publish().await;
