@@ -1,10 +1,12 @@
 //! Objects that a pod names: what the node that runs it has to read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, PodSpec, Volume};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use super::Snapshot;
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ResourceId;
 
@@ -81,25 +83,38 @@ impl References {
 /// Whether a pod that is bound to `node` names an object, by its namespace and name. A pod that cannot be read names
 /// nothing.
 pub fn is_named(snapshot: &Snapshot, node: &str, resource: ResourceId, (namespace, name): (&str, &str)) -> bool {
-    let pods = snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace);
+    let pods = snapshot.pods_on(node).filter(|pod| grants_access_in(pod, namespace));
     let mut specs = pods.filter_map(|pod| pod.view::<Pod>().ok()?.spec.clone());
     specs.any(|spec| References::of(&spec).have(resource, name))
 }
 
 /// Whether a pod that is bound to `node` refers to a ResourceClaim.
 pub fn uses_resource_claim(snapshot: &Snapshot, node: &str, (namespace, name): (&str, &str)) -> bool {
-    let pods = snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace);
+    let pods = snapshot.pods_on(node).filter(|pod| grants_access_in(pod, namespace));
     pods.filter_map(|pod| pod.view::<Pod>().ok())
         .any(|pod| crate::dra::claims::sources(&pod).any(|source| source.name() == Some(name)))
 }
 
 /// Whether a pod that is bound to `node` uses a claim.
 pub fn is_claimed(snapshot: &Snapshot, node: &str, (namespace, name): (&str, &str)) -> bool {
-    snapshot.pods_on(node).filter(|pod| *pod.key.namespace == *namespace).any(|pod| {
+    snapshot.pods_on(node).filter(|pod| grants_access_in(pod, namespace)).any(|pod| {
         let typed = pod.view::<Pod>().ok();
         let mut volumes = typed.iter().flat_map(|typed| &typed.spec).flat_map(|spec| spec.volumes.iter().flatten());
         volumes.any(|volume| crate::storage::claim_name(&pod.key.name, volume).as_deref() == Some(name))
     })
+}
+
+/// Whether a pod is a mirror pod as a node creates it. It grants no access, even if a webhook added references to it.
+///
+/// `static_pod::is_mirror` cannot decide this, because it reads the status, which the node writes.
+pub fn is_created_by_node(annotations: Option<&BTreeMap<String, String>>, owners: Option<&[OwnerReference]>) -> bool {
+    annotations.is_some_and(|all| all.contains_key("kubernetes.io/config.mirror"))
+        && owners.into_iter().flatten().any(|owner| owner.kind == "Node")
+}
+
+fn grants_access_in(pod: &Object, namespace: &str) -> bool {
+    *pod.key.namespace == *namespace
+        && !is_created_by_node(pod.meta.annotations.as_ref(), pod.meta.owner_references.as_deref())
 }
 
 #[cfg(test)]
@@ -138,5 +153,30 @@ mod tests {
         assert_eq!(found.secrets, names(&["all-keys", "debug", "init-key", "projected", "pull", "volume"]));
         assert_eq!(found.config_maps, names(&["map-all", "map-key", "map-projected", "map-volume"]));
         assert_eq!((found.claims.len(), found.service_accounts), (1, names(&["account"])));
+    }
+
+    #[test]
+    fn mirror_pods_grant_their_node_no_object() {
+        for (owner, is_granted) in [("Node", false), ("ReplicaSet", true)] {
+            let pod = json!({
+                "metadata": {
+                    "name": "p", "namespace": "shop", "uid": "u", "annotations": { "kubernetes.io/config.mirror": "x" },
+                    "ownerReferences": [{ "apiVersion": "v1", "kind": owner, "name": "n", "uid": "o" }],
+                },
+                "spec": {
+                    "nodeName": "n", "containers": [{ "name": "c" }], "imagePullSecrets": [{ "name": "x" }],
+                    "volumes": [{ "name": "v", "persistentVolumeClaim": { "claimName": "x" } }],
+                    "resourceClaims": [{ "name": "r", "resourceClaimName": "x" }],
+                },
+            });
+            let key = shoal_model::ObjectKey::new(id::PODS, "shop", "p");
+            let sent = crate::cluster::worker_scope::named(&key, pod.to_string().as_bytes());
+            assert_eq!(sent.len(), if is_granted { 3 } else { 0 });
+            let mut snapshot = Snapshot::default();
+            snapshot.put(Object::new(key, shoal_model::Revision(1), pod.to_string().into()).unwrap().into());
+            assert_eq!(is_named(&snapshot, "n", id::SECRETS, ("shop", "x")), is_granted);
+            assert_eq!(is_claimed(&snapshot, "n", ("shop", "x")), is_granted);
+            assert_eq!(uses_resource_claim(&snapshot, "n", ("shop", "x")), is_granted);
+        }
     }
 }

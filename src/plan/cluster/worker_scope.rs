@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use self::gateway::Reference;
 use super::registration::ADDRESSES;
 use crate::net::ingress::{NODE_LABEL, referenced_secrets};
-use crate::references::References;
+use crate::references::{References, is_created_by_node};
 use crate::storage::moves::ActiveMove;
 use crate::storage::{claim_name, local, volume_snapshot};
 use shoal_kube::Typed as _;
@@ -144,6 +144,8 @@ pub fn named(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
 
 fn named_by_pod(key: &ObjectKey, stored: &[u8]) -> Vec<ObjectKey> {
     let pod = Pod::from_json(&managed_span::strip(stored)).ok();
+    let pod = pod
+        .filter(|pod| !is_created_by_node(pod.metadata.annotations.as_ref(), pod.metadata.owner_references.as_deref()));
     let sources = pod.iter().flat_map(crate::dra::claims::sources);
     let resource_claims = sources.filter_map(|source| source.name().map(str::to_owned)).collect_tree();
     let spec = pod.and_then(|pod| pod.spec).unwrap_or_default();

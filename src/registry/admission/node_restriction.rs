@@ -20,6 +20,7 @@ use shoal_kube::status::Status;
 use shoal_model::{CollectTree as _, IpRanges, ObjectKey, ResourceId};
 use shoal_plan::cluster::registration::initial::is_self_assignable;
 use shoal_plan::cluster::roles::CONTROL;
+use shoal_plan::net::services::balancer::{CONDITION, reason};
 use shoal_plan::pod::static_pod::standalone::needed_resource;
 use shoal_plan::storage::{local, volume_snapshot};
 use shoal_store::Op;
@@ -33,17 +34,22 @@ const REGISTERED: &[&str] = &[
     "/metadata/annotations/shoal.dev~1joined",
     "/metadata/annotations/shoal.dev~1joined-zone",
     "/metadata/annotations/shoal.dev~1key",
+    "/metadata/annotations/shoal.dev~1protected-voter",
     "/metadata/annotations/shoal.dev~1replica",
     "/metadata/annotations/shoal.dev~1role-label",
 ];
 /// What a node may not change with a pod's status. The claims that a status names decide which ones the node can read.
 const BESIDE_POD_STATUS: &[&str] = &[
+    MIRROR,
     "/metadata/labels",
     "/metadata/finalizers",
     "/status/resourceClaimStatuses",
     "/status/extendedResourceClaimStatus",
     "/status/nodeAllocatableResourceClaimStatuses",
 ];
+/// The fields that a node may not change with the status of a VolumeSnapshotContent.
+const BESIDE_SNAPSHOT_STATUS: &[&str] =
+    &["/metadata/annotations", "/metadata/finalizers", "/metadata/labels", "/metadata/ownerReferences"];
 /// What a node leaves alone of a claim whose volume it grows.
 const BESIDE_EXPANSION: &[&str] = &[
     "/metadata/annotations",
@@ -118,7 +124,7 @@ fn check(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Result<(
         (volume_snapshot::SNAPSHOT_CONTENTS, Some("status"), Operation::Update, Some(old)) => {
             let is_own = volume_snapshot::node_of(old).as_deref() == Some(node);
             demand(is_own, || "the snapshot is not on this node".into())?;
-            unchanged(old, object, &["/metadata/annotations", "/metadata/finalizers", "/metadata/labels"])
+            unchanged(old, object, BESIDE_SNAPSHOT_STATUS)
         }
         (id::LEASES, None, _, _) => {
             let own = request.namespace == NODE_LEASES;
@@ -169,7 +175,8 @@ fn own_node(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Resul
     if !is_status {
         pod_range(request, object)?;
     }
-    mesh_ports(request, object)
+    mesh_ports(request, object)?;
+    check_pool_addresses(request, object)
 }
 
 fn demand(holds: bool, why: impl FnOnce() -> String) -> Result<(), String> {
@@ -246,10 +253,8 @@ fn pod_range(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Strin
 /// No node leads a service from where a node is dialled, so a node that names a service's address would end it everywhere. It
 /// may take a port that nodes have already, or at which no service is reached from outside.
 fn mesh_ports(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
-    let ports = |node: &Value| -> BTreeSet<i64> {
-        let addresses = text(node, MESH).split(',').filter_map(|at| at.parse::<SocketAddr>().ok());
-        addresses.map(|at| at.port().into()).collect_tree()
-    };
+    let ports =
+        |node: &Value| -> BTreeSet<i64> { mesh_addresses(node).iter().map(|at| at.port().into()).collect_tree() };
     for port in ports(object).difference(&request.old.map(ports).unwrap_or_default()) {
         let serves = |service: &Value| {
             let is_outside =
@@ -261,6 +266,34 @@ fn mesh_ports(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Stri
         demand(is_free, || format!("port {port} is exposed by a Service; the node must listen on another port"))?;
     }
     Ok(())
+}
+
+/// Rejects a new mesh address whose IP address the cluster has assigned to a Service from a pool, at a port of that
+/// Service. `externalIPs` do not count: a tenant could use them to keep a node from registering.
+fn check_pool_addresses(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), String> {
+    let added = &mesh_addresses(object) - &request.old.map(mesh_addresses).unwrap_or_default();
+    if added.is_empty() {
+        return Ok(());
+    }
+    let is_pooled = |condition: &Value| {
+        text(condition, "/type") == CONDITION
+            && [reason::POOL, reason::KEPT, reason::PROXY].contains(&text(condition, "/reason"))
+    };
+    for service in stored(request, id::SERVICES)?.filter(|one| list(one, "/status/conditions").iter().any(is_pooled)) {
+        for point in list(&service, "/status/loadBalancer/ingress") {
+            let mut exposed = list(&service, "/spec/ports").iter().filter_map(|port| {
+                Some(SocketAddr::new(text(point, "/ip").parse().ok()?, u16::try_from(number(port, "/port")).ok()?))
+            });
+            if let Some(address) = exposed.find(|address| added.contains(address)) {
+                return Err(format!("{address} is assigned to a Service; the node must listen on another address"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn mesh_addresses(node: &Value) -> BTreeSet<SocketAddr> {
+    text(node, MESH).split(',').filter_map(|address| address.parse::<SocketAddr>().ok()).collect_tree()
 }
 
 fn other_nodes<'a>(

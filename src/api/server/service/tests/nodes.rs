@@ -106,6 +106,14 @@ async fn a_node_cannot_say_that_it_is_dialled_where_a_service_is_reached() {
     let ports = json!([{ "name": "web", "port": 443 }, { "name": "usual", "port": 6443 }]);
     let service = json!({ "metadata": { "name": "shop" }, "spec": { "externalIPs": ["192.0.2.80"], "ports": ports } });
     api.ok("POST", "/api/v1/namespaces/default/services", service).await;
+    let spec = json!({ "type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": ports });
+    let pooled = json!({ "metadata": { "name": "pooled" }, "spec": spec });
+    let mut pooled = api.ok("POST", "/api/v1/namespaces/default/services", pooled).await;
+    pooled["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": "192.0.2.81" }] }, "conditions": [{
+        "type": "shoal.dev/AddressAssigned", "status": "True", "reason": "PoolAddress", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }] });
+    api.ok("PUT", "/api/v1/namespaces/default/services/pooled/status", pooled).await;
     let mut other = api.get("/api/v1/nodes/n2").await;
     other["metadata"]["annotations"] = at("192.0.2.2:6443")["metadata"]["annotations"].clone();
     api.ok("PUT", "/api/v1/nodes/n2", other).await;
@@ -117,6 +125,7 @@ async fn a_node_cannot_say_that_it_is_dialled_where_a_service_is_reached() {
         (false, "192.0.2.1:7443,192.0.2.80:443"),
         // No service keeps nodes from joining as the others did.
         (true, "192.0.2.1:6443"),
+        (false, "192.0.2.1:6443,192.0.2.81:6443"),
     ] {
         for path in ["/api/v1/nodes/n1", "/api/v1/nodes/n1/status"] {
             api.check(may, "PATCH", path, at(addresses)).await;
@@ -135,6 +144,7 @@ async fn a_node_changes_its_own_node_and_lease_but_not_what_decides_which_pods_c
     for (may, method, path, sent) in [
         (true, "PATCH", own, json!({ "metadata": { "annotations": { "a": "b" } } })),
         (false, "PATCH", other, json!({ "metadata": { "annotations": { "a": "b" } } })),
+        (false, "PATCH", own, json!({ "metadata": { "annotations": { "shoal.dev/protected-voter": "true" } } })),
         (true, "PATCH", own, labels("topology.kubernetes.io/zone")),
         (true, "PATCH", own, labels("example.com/rack")),
         (true, "PATCH", own, labels("a.node.kubernetes.io/b")),
@@ -203,6 +213,7 @@ async fn a_node_tells_of_and_ends_the_pods_that_are_bound_to_it_and_makes_none()
         (false, "POST", "", curious),
         (false, "POST", "", pretender),
         (true, "POST", "", mirror("n1", &uid)),
+        (false, "PATCH", "/mirror/status", json!({ "metadata": { "annotations": null } })),
         (true, "PATCH", "/own/status", running.clone()),
         (false, "PATCH", "/other/status", running),
         (false, "PATCH", "/own/status", relabelled),
