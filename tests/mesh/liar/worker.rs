@@ -4,6 +4,8 @@ use shoal::actors::cluster::authority_client::AuthorityResponse;
 use shoal::actors::cluster::authority_service::roles::RoleCalls;
 use shoal::actors::cluster::commands::tokens::{TokenCall, TokenCalls};
 use shoal::actors::cluster::feed::{FeedFrame, FeedRequest, FeedStream};
+use shoal::actors::control::crash_reports::CrashReports;
+use shoal::controllers::crashes::CrashList;
 use shoal::model::Scope;
 use shoal::store::{Role, Store, StoreOptions, WORKER};
 
@@ -45,19 +47,27 @@ async fn steal(liar: &Liar, a: &Machine) {
     let mut lies = lie(liar).await;
     lies.insert("the API's certificate".into(), liar.to_authority(AuthorityRequest::ServeApi(String::new())).await);
     lies.insert("a voter's role".into(), verdict(liar.call::<RoleCalls>(true).await));
+    lies.insert("a controller's crashes".into(), verdict(liar.call::<CrashReports>(CrashList::default()).await));
     for (what, outcome) in &lies {
         assert!(outcome.starts_with("refused: "), "{what}: {outcome}");
     }
     let number = liar.call::<AuthorityCalls>(AuthorityRequest::Renumber).await;
     assert!(matches!(number, Ok(AuthorityResponse::Number(WORKER))), "there is room for a standby: {number:?}");
-    for (account, pod, may) in [("own", "own", true), ("victim", "own", false), ("victim", "victim", false)] {
+    for (account, pod, audiences, may) in [
+        ("own", "own", json!([]), true),
+        ("own", "own", json!(["vault"]), false),
+        ("own", "own", json!(["", "vault"]), false),
+        ("victim", "own", json!([]), false),
+        ("victim", "victim", json!([]), false),
+    ] {
         let bound = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod, "uid": a.field(&format!("pod/{pod}"), ".metadata.uid") });
-        let body = json!({ "spec": { "boundObjectRef": bound } }).to_string();
+        let body = json!({ "spec": { "audiences": audiences, "boundObjectRef": bound } }).to_string();
         let call = TokenCall { namespace: "default".into(), name: format!("private-of-{account}"), body };
         let token = liar.call::<TokenCalls>(call).await.expect("an answer");
-        assert_eq!(token.is_ok(), may, "{account} for {pod}: {token:?}");
+        assert_eq!(token.is_ok(), may, "{account} for {pod} and {audiences}: {token:?}");
     }
     assert_eq!(before, everything(a), "nothing has changed");
+    claim_ingress_role(liar, a).await;
 
     let open = || FeedStream::open(&liar.mesh, &liar.victim, FeedRequest::default());
     let (mut feed, mut sent) = (open().await.expect("it is a member"), BTreeMap::new());
@@ -73,6 +83,34 @@ async fn steal(liar: &Liar, a: &Machine) {
     let ends = async { while feed.receive::<FeedFrame>().await.is_ok() {} };
     tokio::time::timeout(ANSWER, ends).await.expect("the open stream ends");
     assert!(open().await.is_err() && liar.call::<AuthorityCalls>(AuthorityRequest::Renumber).await.is_err());
+}
+
+/// The same report puts the worker's address into an Ingress's status only while the worker has the label.
+async fn claim_ingress_role(liar: &Liar, a: &Machine) {
+    const ADDRESS: &str = "198.51.100.66";
+    a.kubectl(&["create", "ingress", "web", "--default-backend=web:80"]);
+    let ports = json!({ "metadata": { "annotations": { "shoal.dev/ingress-ports": "80,443" } } });
+    let status = json!({ "status": {
+        "addresses": [{ "type": "ExternalIP", "address": ADDRESS }],
+        "conditions": [{ "type": "Ready", "status": "True" }],
+    } });
+    for (label, is_published) in [("shoal.dev/ingress=true", true), ("shoal.dev/ingress-", false)] {
+        a.kubectl(&["label", "node", "b", label]);
+        let deadline = tokio::time::Instant::now() + PATIENCE;
+        loop {
+            // The report is repeated, because the leader may still react to the killed node process.
+            for (subresource, body) in [(None, ports.clone()), (Some("status"), status.clone())] {
+                let key = ObjectKey::new(id::NODES, "", "b");
+                let outcome = liar.command(Command::Patch { key, subresource, body }).await;
+                assert!(outcome.starts_with("Ok(Ok("), "{outcome}");
+            }
+            let shown = a.kubectl(&["get", "ingress", "web", "-o=jsonpath={.status}"]);
+            if shown.contains(ADDRESS) == is_published && a.sees_ready("b", true).is_ok() {
+                break;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "after {label}: {shown}");
+        }
+    }
 }
 
 /// All objects of a data directory, read with its keys.
