@@ -45,7 +45,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("route", &["model"]),
     ("node", &["model"]),
     ("procedure", &["model"]),
-    ("transfer", &["world"]),
+    ("transfer", &["world", "model"]),
     ("archive", &["transfer", "world", "model"]),
     ("kube", &["cel", "typed", "model"]),
     ("policy", &["kube", "cel", "model"]),

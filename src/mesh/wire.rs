@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::address::{Class, MAX_ACTOR_NAME, Rejection};
+use shoal_model::message_pack;
 
 /// Bytes of a frame's length.
 pub const LENGTH_BYTES: usize = 4;
@@ -338,7 +339,7 @@ fn decode_refusal(bytes: &[u8]) -> Result<Rejection, FrameError> {
     if bytes.len() > MAX_REASON {
         return Err(FrameError::Malformed("the rejection message is too long"));
     }
-    Ok(rmp_serde::from_slice(bytes)
+    Ok(message_pack::decode(bytes)
         .unwrap_or_else(|error| Rejection::Failed(format!("unknown rejection type: {error}"))))
 }
 

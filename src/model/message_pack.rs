@@ -1,23 +1,52 @@
-//! Decodes the MessagePack of `rmp_serde::to_vec_named`, with a fraction of the machine code of `rmp_serde::from_slice`.
+//! Decodes all MessagePack, with one limit on nesting.
 //!
-//! That function compiles every MessagePack type for every Rust type. This decoder reads tokens in shared code, and
-//! compiles only the form that the encoder writes for a Rust type. A struct must therefore be a map: stored formats,
-//! which write structs as arrays, use `rmp_serde`.
+//! [`decode_named`] reads the output of `rmp_serde::to_vec_named` with a fraction of the machine code of `rmp_serde`,
+//! which compiles every MessagePack type for every Rust type. It reads tokens in shared code, and compiles only the
+//! form that the encoder writes for a Rust type. A struct must therefore be a map: stored formats, which write structs
+//! as arrays, use [`decode`].
 
 #[cfg(test)]
 mod tests;
 mod tokens;
 
+use rmp_serde::decode::ReadRefReader;
 use serde::de::{self, Deserialize, DeserializeSeed, Visitor};
 
 pub use tokens::Error;
-use tokens::{Reader, WireToken};
+use tokens::{MAX_DEPTH, Reader, WireToken};
 
 type Result<T> = std::result::Result<T, Error>;
 
 /// Decodes the first value of `bytes`. Like `rmp_serde`, it ignores the bytes after that value.
 pub fn decode_named<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T> {
     T::deserialize(&mut Reader::new(bytes))
+}
+
+/// As [`decode_named`], but bytes after the value are an error.
+pub fn decode_named_exact<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T> {
+    let mut reader = Reader::new(bytes);
+    let value = T::deserialize(&mut reader)?;
+    match reader.remaining() {
+        0 => Ok(value),
+        count => Err(de::Error::custom(format_args!("{count} trailing bytes"))),
+    }
+}
+
+/// Decodes the first value of `bytes`, whose structs may be arrays or maps.
+///
+/// `T` must not contain itself through newtype variants alone, because `rmp_serde` does not count enums as nesting.
+#[inline]
+pub fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> std::result::Result<T, rmp_serde::decode::Error> {
+    T::deserialize(&mut deserializer(bytes))
+}
+
+/// The deserializer of [`decode`], for several values in a row.
+#[inline]
+pub fn deserializer(bytes: &[u8]) -> rmp_serde::Deserializer<ReadRefReader<'_, [u8]>> {
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+    // The argument is the first depth that fails. The default of 1,024 overflows 2 MiB of stack without optimization.
+    deserializer.set_max_depth(usize::from(MAX_DEPTH) + 1);
+    deserializer
 }
 
 /// The elements of an array, or the entries of a map.

@@ -18,6 +18,7 @@ pub use source::chunks;
 
 use super::Record;
 use shoal_model::ObjectKey;
+use shoal_model::message_pack;
 
 /// What a backup starts with; the last byte is the format that this build writes and reads.
 const MAGIC: [u8; 8] = *b"SHOALBK1";
@@ -198,7 +199,7 @@ impl<R: Read> BackupReader<R> {
         }
         self.digest.update(&prefix);
         self.digest.update(&body);
-        rmp_serde::from_slice(&body).map_err(|_| Error::Damaged("an object cannot be decoded"))
+        message_pack::decode(&body).map_err(|_| Error::Damaged("an object cannot be decoded"))
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {

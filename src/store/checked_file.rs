@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Error, damaged, disk_error};
+use shoal_model::message_pack;
 use shoal_world::disk::{Disk, DiskFile};
 
 /// What was written to `path`; `None` where there is no such file.
@@ -24,7 +25,7 @@ pub fn read<T: DeserializeOwned>(disk: &dyn Disk, path: &Path) -> Result<Option<
         bytes => bytes.map_err(|error| disk_error(&error))?,
     };
     let sound = bytes.split_first_chunk().filter(|(sum, body)| u32::from_le_bytes(**sum) == crc32fast::hash(body));
-    let value = sound.and_then(|(_, body)| rmp_serde::from_slice(body).ok());
+    let value = sound.and_then(|(_, body)| message_pack::decode(body).ok());
     value.map(Some).ok_or_else(|| damaged(path, "checksum mismatch"))
 }
 

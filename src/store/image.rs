@@ -14,6 +14,7 @@ use crate::dedup::Done;
 use crate::encryption::{Keyring, entries};
 use crate::mvcc::StateHead;
 use crate::{Change, ChangeKind, Error, Record};
+use shoal_model::message_pack;
 use shoal_model::{Epoch, Revision};
 
 /// A frame is closed once it holds this many bytes.
@@ -151,7 +152,7 @@ impl Decoder {
     }
 
     fn take_frame(&mut self, body: &[u8], versions: &mut Vec<Change>) -> Result<(), Unreadable> {
-        let mut items = rmp_serde::Deserializer::from_read_ref(body);
+        let mut items = message_pack::deserializer(body);
         while !self.whole {
             let item = match Item::deserialize(&mut items) {
                 Ok(item) => item,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::attributes::Attributes;
+use shoal_model::message_pack;
 
 /// The maximum size of a frame, before and after compression.
 pub const MAX_FRAME_BYTES: usize = 2 << 20;
@@ -92,6 +93,6 @@ impl FrameCodec {
     pub fn decode(&mut self, encoded: &[u8]) -> io::Result<CopyFrame> {
         self.plain.clear();
         self.decompressor.decompress_to_buffer(encoded, &mut self.plain)?;
-        rmp_serde::from_slice(&self.plain).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        message_pack::decode(&self.plain).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }

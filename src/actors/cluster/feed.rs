@@ -23,6 +23,7 @@ use tokio_util::codec::{FramedRead, FramedWrite, LengthDelimitedCodec};
 use shoal_mesh::address::{Address, Class};
 use shoal_mesh::fabric::{Duplex, ReceiveStream, SendStream};
 use shoal_mesh::handle::Mesh;
+use shoal_model::message_pack;
 use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::cluster::directory::DirectoryChanges;
 use shoal_store::Replica;
@@ -135,7 +136,7 @@ impl FeedStream {
     /// Where the stream has ended, or has something else.
     pub async fn receive<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let frame = self.receive.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
-        rmp_serde::from_slice(&frame).map_err(io::Error::other)
+        message_pack::decode(&frame).map_err(io::Error::other)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::codec::answer;
 use crate::request::body::{self, Body};
 use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
+use shoal_model::message_pack;
 use shoal_registry::backup::Batch;
 use shoal_registry::backup::restore::{self, RestoreId};
 use shoal_registry::{Registry, store_failure};
@@ -76,7 +77,7 @@ pub async fn serve_restore(registry: &Arc<Registry>, step: RestoreStep, incoming
     let caller = &incoming.caller;
     let bytes = body::read(incoming.body).await?;
     let batch = || {
-        rmp_serde::from_slice::<Batch>(&bytes)
+        message_pack::decode::<Batch>(&bytes)
             .map_err(|error| Status::bad_request(format!("invalid restore batch: {error}")))
     };
     match step {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::token::Presented;
 use crate::version::Versions;
+use shoal_model::message_pack;
 use shoal_model::{Cidr, NodeId};
 
 /// Version of the exchange that this build speaks.
@@ -261,11 +262,7 @@ pub fn encode(message: &impl Serialize) -> Result<Vec<u8>, DecodeError> {
 
 /// Reads a message; bytes after it are an error, as is what is over its bounds.
 pub fn decode<T: DeserializeOwned + Bounded>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let mut rest = bytes;
-    let message: T = rmp_serde::from_read(&mut rest).map_err(|error| DecodeError(error.to_string()))?;
+    let message: T = message_pack::decode_named_exact(bytes).map_err(|error| DecodeError(error.to_string()))?;
     message.check()?;
-    match rest {
-        [] => Ok(message),
-        rest => Err(DecodeError(format!("{} trailing bytes", rest.len()))),
-    }
+    Ok(message)
 }

@@ -184,3 +184,9 @@ fn what_is_cut_off_too_long_or_over_a_bound_is_an_error() {
     let many = JoinRequest { addresses: vec!["10.0.0.2:1".parse().unwrap(); 9], ..request() };
     assert!(decode::<JoinRequest>(&encode(&many).unwrap()).is_err());
 }
+
+#[test]
+fn join_request_rejects_deep_nesting_in_an_unknown_field() {
+    let bytes = [b"\x81\xa1x".to_vec(), vec![0x81; 1024]].concat();
+    assert_eq!(decode::<JoinRequest>(&bytes).unwrap_err().0, "the message is nested more than 256 levels deep");
+}

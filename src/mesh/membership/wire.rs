@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes};
 use super::roster::{MemberInfo, MemberRecord, MemberState, generation_of, is_name};
 use super::settings::{MAX_DATAGRAM, MAX_NAME};
 use crate::member::{MAX_ADDRESSES, MAX_META_BYTES, Meta};
+use shoal_model::message_pack;
 use shoal_model::{NodeId, Timestamp};
 
 /// First byte of a datagram that is foca's.
@@ -98,7 +99,7 @@ fn decode_meta(bytes: &[u8]) -> Result<Meta, MalformedDatagram> {
     if bytes.len() > MAX_META_BYTES {
         return Err(MalformedDatagram);
     }
-    let meta: Meta = rmp_serde::from_slice(bytes).map_err(|_| MalformedDatagram)?;
+    let meta: Meta = message_pack::decode(bytes).map_err(|_| MalformedDatagram)?;
     // It is encoded anew to be passed on, and may have come in a shorter form.
     let fits =
         meta.addresses.len() <= MAX_ADDRESSES && (bytes.len() <= MAX_META_BYTES / 4 || encode_meta(&meta).is_some());

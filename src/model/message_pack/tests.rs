@@ -141,3 +141,14 @@ fn nesting_is_limited() {
         assert_eq!(error.to_string(), "the message is nested more than 256 levels deep");
     }
 }
+
+#[test]
+fn both_decoders_have_the_same_depth_limit() {
+    for level in [&[0x91_u8][..], &[0x81, 0]] {
+        for (depth, is_valid) in [(256, true), (257, false), (100_000, false)] {
+            let bytes = [level.repeat(depth), vec![0]].concat();
+            assert_eq!(super::decode::<IgnoredAny>(&bytes).is_ok(), is_valid, "{depth}");
+            assert_eq!(decode_named::<IgnoredAny>(&bytes).is_ok(), is_valid, "{depth}");
+        }
+    }
+}

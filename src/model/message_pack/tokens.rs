@@ -5,7 +5,7 @@ use std::fmt::Display;
 use serde::de::{self, Error as _, Expected, Unexpected};
 
 /// The deepest nesting. Messages carry JSON values of at most 128 levels, inside a few levels of their own.
-const MAX_DEPTH: u16 = 256;
+pub(super) const MAX_DEPTH: u16 = 256;
 
 const NIL: u8 = 0xc0;
 const MAP_OF_ONE: u8 = 0x81;

@@ -8,6 +8,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 
 use crate::{Error, checked_file, disk_error};
+use shoal_model::message_pack;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_world::World;
 
@@ -46,7 +47,7 @@ impl Keyring {
             read => bytes.truncate(read.map_err(|error| disk_error(&error))?),
         }
         let sound = bytes.split_first_chunk().filter(|(sum, body)| u32::from_le_bytes(**sum) == crc32fast::hash(body));
-        match sound.and_then(|(_, body)| rmp_serde::from_slice(body).ok()) {
+        match sound.and_then(|(_, body)| message_pack::decode(body).ok()) {
             // The last process may have ended between the rename and its sync.
             Some(keys) => {
                 world.disk.sync_dir(this.directory()).map_err(|error| disk_error(&error))?;

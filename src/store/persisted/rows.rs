@@ -14,6 +14,7 @@ use crate::mvcc::{Checkpoint, RetainedChange, StateHead};
 use crate::record::Decoded;
 use crate::table::{RowBody, RowChange};
 use crate::{Change, ChangeKind, Error, Record, RecordHandle, disk_error};
+use shoal_model::message_pack;
 use shoal_model::{Epoch, ObjectKey, Revision};
 
 /// First byte of the head's key, which no text begins with.
@@ -48,7 +49,7 @@ pub fn head(head: &StateHead, objects: usize) -> Result<RowChange, Error> {
 
 /// What [`head`] wrote.
 pub fn read_head(value: &[u8]) -> Option<(StateHead, usize)> {
-    let HeadRow { applied, compacted, fences, done, consensus, objects } = rmp_serde::from_slice(value).ok()?;
+    let HeadRow { applied, compacted, fences, done, consensus, objects } = message_pack::decode(value).ok()?;
     Some((StateHead { applied, compacted, fences, done, consensus: consensus.into() }, objects))
 }
 

@@ -396,5 +396,5 @@ pub fn encode<T: serde::Serialize>(value: &T) -> io::Result<Bytes> {
 /// # Errors
 /// Where it is not readable.
 pub fn decode<T: serde::de::DeserializeOwned>(bytes: &Bytes) -> io::Result<T> {
-    rmp_serde::from_slice(bytes).map_err(io::Error::other)
+    shoal_model::message_pack::decode(bytes).map_err(io::Error::other)
 }

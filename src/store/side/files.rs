@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::copy::{ChangeBatch, SideCopy};
 use crate::persisted::{StateFiles, StateHome};
 use crate::{Error, StoreOptions, damaged, disk_error};
+use shoal_model::message_pack;
 use shoal_model::{ResourceId, Revision};
 use shoal_world::World;
 
@@ -77,7 +78,7 @@ impl SideFiles {
         let (state, head) = self.state.insert(StateFiles::open(self.home.clone(), None)?).load()?;
         let mut found = copy.lock().emptied();
         if state.table().is_some() {
-            let head = rmp_serde::from_slice(&head).map_err(|_| damaged(&self.home.dir, "its header is invalid"))?;
+            let head = message_pack::decode(&head).map_err(|_| damaged(&self.home.dir, "its header is invalid"))?;
             found = found.restored(state, head);
         }
         self.journal_end = Some(self.replay(&mut found).map_err(|error| disk_error(&error))?);
@@ -229,5 +230,5 @@ fn frame(bytes: &[u8]) -> Option<(ChangeBatch, &[u8])> {
     let (checksum, rest) = rest.split_first_chunk()?;
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     let body = Some(body).filter(|body| crc32fast::hash(body) == u32::from_le_bytes(*checksum))?;
-    Some((rmp_serde::from_slice(body).ok()?, rest))
+    Some((message_pack::decode(body).ok()?, rest))
 }

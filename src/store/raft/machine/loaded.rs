@@ -3,6 +3,7 @@
 use super::Applied;
 use crate::writer::WriterState;
 use crate::{Error, NO_COPIES};
+use shoal_model::message_pack;
 
 /// The consensus layer's part of a state.
 pub(super) fn applied_of(consensus: &[u8]) -> Result<Applied, Error> {
@@ -10,7 +11,7 @@ pub(super) fn applied_of(consensus: &[u8]) -> Result<Applied, Error> {
         return Ok(Applied::default());
     }
     let damaged = |_| Error::Damaged("cannot decode the Raft metadata of the persisted state".into());
-    rmp_serde::from_slice(consensus).map_err(damaged)
+    message_pack::decode(consensus).map_err(damaged)
 }
 
 /// A single voter persists only what its log held: a log that ends before is not the one that belongs to the state. Another
