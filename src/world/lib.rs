@@ -1,7 +1,7 @@
 //! The outside, as traits: clock, randomness, disk. Each real implementation is the one file that may touch its source;
 //! the simulator brings its own. Waiting uses `tokio::time`, which the simulator runs on virtual time.
 //!
-//! `directory`, `exec` and `passing` hold I/O code for layers that must not depend on each other.
+//! `directory`, `exec`, `http3` and `passing` hold I/O code for layers that must not depend on each other.
 
 // Planted faults name this crate by its external name.
 extern crate self as shoal_world;
@@ -12,6 +12,7 @@ pub mod directory;
 pub mod disk;
 pub mod entropy;
 pub mod exec;
+pub mod http3;
 pub mod memory;
 pub mod mutant;
 pub mod passing;

@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::certificate::ConnectedClient;
-use self::limits::{DRAIN_TIMEOUT, MAX_HEAD_BYTES};
+use self::limits::{DRAIN_TIMEOUT, HEAD_TIMEOUT, MAX_HEAD_BYTES};
 use self::revocable::Revocable;
 use self::route::{Always, Route, Routes};
 use self::share::{Room, place};
@@ -51,8 +51,6 @@ pub const TCP_PROTOCOLS: &[&[u8]] = &[b"h2", b"http/1.1"];
 const READS_WITHIN: Duration = Duration::from_mins(1);
 /// How long a client may take for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a client may take to send a request's head, and an idle connection is kept.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(90);
 /// How often a quiet HTTP/2 connection is asked whether it lives, and how long it may take to say so.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);

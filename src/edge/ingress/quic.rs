@@ -29,6 +29,7 @@ use super::quota::{MAX_CONNECTIONS, OpenConnections};
 use super::response::Reply;
 use super::tls::Http3Certificates;
 use crate::{files, sockets};
+use shoal_world::http3::{LimitedConnection, LimitedStream};
 
 /// Connections beyond which a client must first prove its address: datagrams are easy to forge.
 const MAX_UNPROVEN: usize = 256;
@@ -114,7 +115,7 @@ impl IngressProxy {
         let quic = timeout(PATIENCE, incoming).await??;
         let session = TlsSession { offers_http3: true, ..TlsSession::default() };
         let client = Arc::new(Client::new(quic.remote_address().ip(), local, Some(session)));
-        let quic = Connection::new(quic);
+        let quic = LimitedConnection(Connection::new(quic));
         let mut builder = h3::server::builder();
         let mut connection = timeout(PATIENCE, builder.max_field_section_size(MAX_HEAD as u64).build(quic)).await??;
         let mut requests = JoinSet::new();
@@ -143,7 +144,7 @@ impl IngressProxy {
 
     async fn exchange(
         self: Arc<Self>,
-        resolver: RequestResolver<Connection, Bytes>,
+        resolver: RequestResolver<LimitedConnection<Connection>, Bytes>,
         client: Arc<Client>,
     ) -> Result<(), BodyError> {
         let (head, stream) = timeout(PATIENCE, resolver.resolve_request()).await??;
@@ -181,7 +182,7 @@ async fn send_answer(send: &mut RequestStream<SendStream<Bytes>, Bytes>, answer:
 
 /// A request's body, which fails where it is not as long as it was said to be.
 struct QuicBody {
-    stream: RequestStream<RecvStream, Bytes>,
+    stream: RequestStream<LimitedStream<RecvStream>, Bytes>,
     left: Option<u64>,
     is_read: bool,
 }

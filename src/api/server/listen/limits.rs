@@ -6,3 +6,5 @@ use std::time::Duration;
 pub const MAX_HEAD_BYTES: u32 = 64 << 10;
 /// How long open requests may take once the process stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client may take to send a request's head, and an idle connection is kept.
+pub const HEAD_TIMEOUT: Duration = Duration::from_secs(90);

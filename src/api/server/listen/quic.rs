@@ -6,8 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use futures::Stream;
 use h3::server::{RequestResolver, RequestStream};
-use h3_quinn::{BidiStream, Connection, RecvStream};
-use http::Request;
+use h3_quinn::{Connection, RecvStream};
 use http_body_util::BodyExt;
 use quinn::VarInt;
 use rustls::pki_types::CertificateDer;
@@ -16,13 +15,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::certificate::ConnectedClient;
-use super::limits::{DRAIN_TIMEOUT, MAX_HEAD_BYTES};
+use super::limits::{DRAIN_TIMEOUT, HEAD_TIMEOUT, MAX_HEAD_BYTES};
 use super::route::Routes;
 use super::share::{self, Room};
 use crate::dashboard;
 use crate::request::body::{self, Body};
 use crate::request::peer::ConnectionOrigin;
 use crate::server::service::Service;
+use shoal_world::http3::{LimitedConnection, LimitedStream};
 
 /// HTTP/3's codes for an end in order, for more than can be served, and for requests that were not looked at (RFC 9114,
 /// 8.1).
@@ -83,7 +83,7 @@ async fn connection(
     let _ends_streams = until.clone().drop_guard();
     let mut builder = h3::server::builder();
     builder.max_field_section_size(u64::from(MAX_HEAD_BYTES));
-    let Ok(mut connection) = builder.build::<_, Bytes>(Connection::new(quic)).await else { return };
+    let Ok(mut connection) = builder.build::<_, Bytes>(LimitedConnection(Connection::new(quic))).await else { return };
     let requests = TaskTracker::new();
     loop {
         let resolver = tokio::select! {
@@ -112,11 +112,15 @@ fn shown(quic: &quinn::Connection) -> Vec<CertificateDer<'static>> {
 }
 
 async fn exchange(
-    resolver: RequestResolver<Connection, Bytes>,
+    resolver: RequestResolver<LimitedConnection<Connection>, Bytes>,
     service: &Arc<Service>,
     client: &ConnectedClient,
 ) -> Result<(), h3::error::StreamError> {
-    let (head, stream): (Request<()>, RequestStream<BidiStream<Bytes>, Bytes>) = resolver.resolve_request().await?;
+    let Ok(resolved) = tokio::time::timeout(HEAD_TIMEOUT, resolver.resolve_request()).await else {
+        tracing::debug!("timed out reading the head of an HTTP/3 request");
+        return Ok(());
+    };
+    let (head, stream) = resolved?;
     let (mut send, receive) = stream.split();
     let request = head.map(|()| incoming(receive));
     let response = if dashboard::is_dashboard_path(request.uri().path()) {
@@ -139,11 +143,11 @@ async fn exchange(
     send.finish().await
 }
 
-fn incoming(receive: RequestStream<RecvStream, Bytes>) -> Body {
+fn incoming(receive: RequestStream<LimitedStream<RecvStream>, Bytes>) -> Body {
     body::stream(chunks(receive))
 }
 
-fn chunks(receive: RequestStream<RecvStream, Bytes>) -> impl Stream<Item = io::Result<Bytes>> + Send {
+fn chunks(receive: RequestStream<LimitedStream<RecvStream>, Bytes>) -> impl Stream<Item = io::Result<Bytes>> + Send {
     futures::stream::try_unfold(receive, |mut receive| async move {
         match receive.recv_data().await {
             Ok(Some(mut data)) => Ok(Some((data.copy_to_bytes(data.remaining()), receive))),

@@ -575,3 +575,14 @@ async fn certificate_end_closes_watches_and_exec_sessions() {
     let both = futures::future::join(ends(true), ends(false));
     tokio::time::timeout(Duration::from_secs(40), both).await.expect("every stream ends");
 }
+
+#[tokio::test]
+async fn http3_closes_a_connection_that_declares_a_huge_frame() {
+    let running = start().await;
+    let client = running.http3(false).await;
+    let (mut send, _receive) = client.connection.open_bi().await.unwrap();
+    send.write_all(b"\x01\xbf\xff\xff\xff").await.unwrap();
+    let reason = client.connection.closed().await.to_string();
+    assert!(reason.contains("an HTTP/3 frame exceeds the limit of 131072 bytes"), "{reason}");
+    assert_eq!(running.get_h3(false, "/version").await.0, 200);
+}
