@@ -5,6 +5,7 @@
 
 mod answer;
 mod cache;
+mod decode;
 mod exchange;
 mod forward;
 mod listen;

@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
+use super::decode;
 use shoal_model::IpFamily;
 
 /// How long to wait for a UDP response before the query is sent again.
@@ -109,7 +110,7 @@ async fn over_tcp(server: SocketAddr, query: &Message) -> io::Result<Message> {
 
 /// The response in `bytes`, if it belongs to `query`.
 fn decode_response(bytes: &[u8], query: &Message) -> Option<Message> {
-    let response = Message::from_vec(bytes).ok()?;
+    let response = decode::decode_response(bytes)?;
     let is_response = response.metadata.message_type == MessageType::Response;
     (is_response && response.metadata.id == query.metadata.id && response.queries == query.queries).then_some(response)
 }

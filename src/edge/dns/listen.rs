@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::answer::{Answered, Pending};
+use super::decode::{MAX_QUERY_BYTES, decode_query};
 use super::{DnsServer, wire};
 use crate::sockets::{SocketName, SocketSet};
 
@@ -98,7 +99,7 @@ impl DnsServer {
     }
 
     async fn answer_datagrams(self: Arc<Self>, socket: Arc<UdpSocket>) -> io::Result<()> {
-        let mut buffer = [0; 4096];
+        let mut buffer = [0; MAX_QUERY_BYTES];
         let mut waiting = JoinSet::new();
         loop {
             let Some(received) = self.drain.unless_started(socket.recv_from(&mut buffer)).await else {
@@ -108,7 +109,7 @@ impl DnsServer {
             let (length, from) = received?;
             while waiting.try_join_next().is_some() {}
             let bytes = buffer.get(..length).unwrap_or_default();
-            let Ok(request) = Message::from_vec(bytes) else {
+            let Some(request) = decode_query(bytes) else {
                 if let Some(response) = wire::format_error(bytes).filter(|_| self.is_client(from.ip())) {
                     let _ = socket.try_send_to(&response, from);
                 }
@@ -193,7 +194,7 @@ impl DnsServer {
 
     /// The response to one TCP message; `None` if it is not a query.
     async fn answer_message(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let Ok(request) = Message::from_vec(bytes) else { return wire::format_error(bytes) };
+        let Some(request) = decode_query(bytes) else { return wire::format_error(bytes) };
         if request.metadata.message_type != MessageType::Query {
             return None;
         }

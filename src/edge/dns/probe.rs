@@ -10,6 +10,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
+use super::decode::decode_response;
 use super::listen::PORTS;
 use shoal_model::IpFamily;
 
@@ -42,7 +43,7 @@ pub(crate) async fn ask(servers: &[SocketAddr], node: &str, nonce: u64) -> io::R
             }
             loop {
                 let length = socket.recv(&mut buffer).await?;
-                let Ok(answer) = Message::from_vec(buffer.get(..length).unwrap_or_default()) else { continue };
+                let Some(answer) = decode_response(buffer.get(..length).unwrap_or_default()) else { continue };
                 if answer.answers.iter().any(|record| record.name == name && Some(&record.data) == expected.as_ref()) {
                     return Ok(true);
                 }
