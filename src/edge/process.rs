@@ -22,6 +22,7 @@ use shoal_world::World;
 use shoal_world::clock::SystemClock;
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SystemEntropy;
+use shoal_world::threads::STACK_BYTES;
 
 /// How often the process checks that the control socket is still its own.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -44,7 +45,8 @@ pub fn main(run: &Path, start_logging: StartLogging) -> io::Result<()> {
     let stream = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     stream.set_nonblocking(true)?;
     nix::unistd::dup2_stdin(std::fs::File::open("/dev/null")?)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().thread_name("shoal-edge").enable_all().build()?;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.thread_name("shoal-edge").thread_stack_size(STACK_BYTES).enable_all().build()?;
     let outcome = runtime.block_on(async { serve(UnixStream::from_std(stream)?, run, start_logging).await });
     runtime.shutdown_background();
     outcome

@@ -19,6 +19,10 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::memory::{self, Reclaimer};
 
+/// The stack size of the runtime threads of the node process and the edge process, equal to Linux's default for a main
+/// thread. Recursive decoders need it in unoptimized builds. Only the pages that a thread has touched use memory.
+pub const STACK_BYTES: usize = 8 << 20;
+
 /// One of the two runtimes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Threads {
@@ -88,7 +92,7 @@ impl NodeRuntime {
             let started = Arc::clone(count);
             let stopped = Arc::clone(count);
             let mut builder = Builder::new_multi_thread();
-            builder.enable_all().on_thread_start(move || {
+            builder.enable_all().thread_stack_size(STACK_BYTES).on_thread_start(move || {
                 started.fetch_add(1, Ordering::Relaxed);
                 HANDLES.set(handles.clone());
             });
@@ -171,5 +175,28 @@ impl Stall {
             release
         };
         Self { _releases: (0..general.metrics().num_workers()).map(block_one).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hint::black_box;
+
+    use super::*;
+
+    #[test]
+    fn runtime_threads_have_more_than_the_default_stack() {
+        fn use_stack(pages: usize) {
+            let mut page = [0_u8; 4096];
+            black_box(&mut page);
+            if pages > 1 {
+                use_stack(pages - 1);
+            }
+            black_box(&mut page);
+        }
+        let node = NodeRuntime::new().unwrap();
+        for runtime in [&node.general, &node.consensus] {
+            node.block_on(runtime.spawn_blocking(|| use_stack(768))).unwrap();
+        }
     }
 }
