@@ -217,7 +217,8 @@ impl Location {
 
     fn remove(&self) -> io::Result<()> {
         match self.directory.child(&self.name)? {
-            Some(entry) if entry.metadata.is_dir() => fs::remove_dir_all(self.path()),
+            // Renames can nest a tree deeper than `MAX_DEPTH`.
+            Some(entry) if entry.metadata.is_dir() => shoal_world::directory::remove(self.path()),
             Some(_) => fs::remove_file(self.path()),
             None => Ok(()),
         }

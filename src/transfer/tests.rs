@@ -263,3 +263,21 @@ fn target_rejects_existing_data_bad_paths_and_bad_checksums() {
     }
     assert_eq!(fs::read_to_string(rig.from.join("kept")).unwrap(), "text");
 }
+
+#[test]
+fn target_removes_a_deep_tree_on_a_small_stack() {
+    let mut rig = Rig::directory();
+    rig.pass();
+    let deep = rig.to.join("deep");
+    let outer = rig.to.join("outer");
+    fs::create_dir(&deep).unwrap();
+    for _ in 0..3000 {
+        fs::create_dir(&outer).unwrap();
+        fs::rename(&deep, outer.join("inner")).unwrap();
+        fs::rename(&outer, &deep).unwrap();
+    }
+    let mut target = rig.target.0;
+    let remove = move || target.send(CopyFrame { path: Bytes::from_static(b"deep"), edit: Edit::Remove });
+    std::thread::Builder::new().stack_size(128 << 10).spawn(remove).unwrap().join().unwrap().unwrap();
+    assert!(!deep.exists());
+}
