@@ -161,7 +161,7 @@ fn docker(files: &Files) -> io::Result<Vec<Packed>> {
         repo_tags: Option<Vec<String>>,
         layers: Option<Vec<PathBuf>>,
     }
-    let images: Vec<Image> = serde_json::from_slice(&read(&files.path("manifest.json")?)?)?;
+    let images: Vec<Image> = shoal_model::json_text::read(&read(&files.path("manifest.json")?)?)?;
     let packed = |image: Image| {
         Ok(Packed {
             references: image.repo_tags.unwrap_or_default().iter().filter_map(|tag| normalize(tag).ok()).collect(),

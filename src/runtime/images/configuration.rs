@@ -200,7 +200,7 @@ pub fn architecture() -> &'static str {
 
 fn document<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, Unusable> {
     at_most("bytes", bytes.len(), usize::try_from(DOCUMENT_BYTES).unwrap_or(usize::MAX))?;
-    Ok(serde_json::from_slice(bytes)?)
+    Ok(shoal_model::json_text::read(bytes)?)
 }
 
 fn at_most(what: &'static str, count: usize, most: usize) -> Result<(), Unusable> {

@@ -73,7 +73,7 @@ async fn token(client: &RegistryClient, request: Request) -> Result<String, Pull
     let server = authority(request.url());
     let response = client.checked(client.exchange(&request).await?).await?;
     let bytes = body(&client.session, response, MAX_MESSAGE_BYTES).await?;
-    let response: TokenResponse = serde_json::from_slice(&bytes).unwrap_or_default();
+    let response: TokenResponse = shoal_model::json_text::read(&bytes).unwrap_or_default();
     let token = response.token.filter(|token| !token.is_empty()).or(response.access_token);
     token.ok_or_else(|| PullFailure::Protocol(format!("the token server {server} sent no token")))
 }

@@ -231,7 +231,7 @@ impl RegistryClient {
             message: String,
         }
         let bytes = body(&self.session, response, MAX_MESSAGE_BYTES).await.unwrap_or_default();
-        let envelope = serde_json::from_slice::<Envelope>(&bytes).ok();
+        let envelope = shoal_model::json_text::read::<Envelope>(&bytes).ok();
         let Some(entry) = envelope.and_then(|envelope| envelope.errors.into_iter().next()) else {
             return String::new();
         };

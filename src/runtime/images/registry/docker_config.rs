@@ -10,6 +10,11 @@ use serde_json::Value;
 use crate::PullAuth;
 use shoal_model::{CollectTree as _, SharedSort as _};
 
+/// The longest DNS name with a port. A longer registry matches no credentials.
+const MAX_REGISTRY_BYTES: usize = 260;
+/// A longer image reference matches no credentials. A registry, repository, tag and digest need under 800 bytes.
+const MAX_IMAGE_BYTES: usize = 4096;
+
 /// Credentials by registry pattern.
 #[derive(Clone, Default)]
 pub struct DockerConfig {
@@ -36,8 +41,13 @@ impl DockerConfig {
     /// The reason. It does not quote the content.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let text = shoal_model::text::decode(bytes).map_err(|error| error.to_string())?;
-        let document: Value = serde_json::from_str(&text)
-            .map_err(|error| format!("line {}, column {}: invalid JSON", error.line(), error.column()))?;
+        let document: Value = shoal_model::json_text::read(text.as_bytes()).map_err(|error| {
+            // A `Value` accepts every type, so a data error is an exceeded limit.
+            if error.is_data() {
+                return error.to_string();
+            }
+            format!("line {}, column {}: invalid JSON", error.line(), error.column())
+        })?;
         let names_helpers = ["credsStore", "credHelpers"].iter().any(|key| document.get(key).is_some());
         Ok(Self { names_helpers, ..Self::from_entries(document.get("auths").unwrap_or(&document)) })
     }
@@ -52,7 +62,7 @@ impl DockerConfig {
 
     /// The credentials that match `image`, the most specific first.
     pub fn credentials(&self, image: &str) -> Vec<PullAuth> {
-        self.select(|server| fits(server, image))
+        self.select(|server| image.len() <= MAX_IMAGE_BYTES && fits(server, image))
     }
 
     /// As [`Self::credentials`], for `host/repository`. A mirror's host need not have a dot or a port.
@@ -97,6 +107,9 @@ pub(super) fn fits_endpoint(server: &str, endpoint: &str) -> bool {
     let below_api = path.strip_prefix("v1").or_else(|| path.strip_prefix("v2"));
     let path = below_api.filter(|rest| rest.is_empty() || rest.starts_with('/')).unwrap_or(path).trim_matches('/');
     let (registry, repository) = endpoint.split_once('/').unwrap_or((endpoint, ""));
+    if registry.len() > MAX_REGISTRY_BYTES {
+        return false;
+    }
     let of_path = repository
         .strip_prefix(path)
         .is_some_and(|rest| path.is_empty() || rest.starts_with(['/', ':', '@']) || rest.is_empty());
@@ -115,17 +128,25 @@ pub(super) fn fits_endpoint(server: &str, endpoint: &str) -> bool {
         && patterns.iter().zip(&names).all(|(pattern, name)| matches(pattern.as_bytes(), name.as_bytes()))
 }
 
-/// Whether a part of a name is what the pattern says.
-fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    match (pattern.split_first(), name.split_first()) {
-        (None, None) => true,
-        (Some((b'*', rest)), _) => {
-            (0..=name.len()).any(|skipped| matches(rest, name.get(skipped..).unwrap_or_default()))
-        }
-        (Some((wanted, pattern)), Some((found, name))) => {
-            (*wanted == b'?' || wanted.eq_ignore_ascii_case(found)) && matches(pattern, name)
-        }
-        _ => false,
+/// Whether a label of a host name matches `pattern`. Takes at most `pattern.len() + name.len()²` steps.
+fn matches(mut pattern: &[u8], mut name: &[u8]) -> bool {
+    // After a mismatch, only the last `*` needs to take one more byte.
+    let mut retry = None;
+    loop {
+        (pattern, name) = match (pattern, name) {
+            ([], []) => return true,
+            ([b'*', rest @ ..], _) => {
+                retry = name.get(1..).map(|shorter| (pattern, shorter));
+                (rest, name)
+            }
+            ([wanted, pattern @ ..], [found, name @ ..]) if *wanted == b'?' || wanted.eq_ignore_ascii_case(found) => {
+                (pattern, name)
+            }
+            _ => match retry {
+                Some(state) => state,
+                None => return false,
+            },
+        };
     }
 }
 
@@ -174,6 +195,26 @@ mod tests {
         check("reg*y.example", "registry.example/app", true);
         check("registry.example", "registry.example:5000/app", false);
         check("registry.example:443/team/app", "registry.example:443/team/app@sha256:00", true);
+    }
+
+    #[test]
+    fn wildcards_match_without_recursion() {
+        for (pattern, name, expected) in
+            [("*", "", true), ("*?", "", false), ("a*b?", "AbxBc", true), ("*ab", "aab", true), ("a*b", "abc", false)]
+        {
+            assert_eq!(matches(pattern.as_bytes(), name.as_bytes()), expected, "{pattern} {name}");
+        }
+        assert!(!matches(format!("{}b", "*a".repeat(30)).as_bytes(), &[b'a'; 63]));
+        assert!(matches(&vec![b'*'; 500_000], b"a"));
+    }
+
+    #[test]
+    fn overlong_names_match_no_credentials() {
+        let config = br#"{"auths":{"*.io":{"auth":"aHViOnA="}}}"#;
+        for (label, repository, expected) in [(257, 1, 1), (258, 1, 0), (1, 4091, 1), (1, 4092, 0)] {
+            let image = format!("{}.io/{}", "a".repeat(label), "b".repeat(repository));
+            assert_eq!(matching(config, &image).len(), expected, "{label} {repository}");
+        }
     }
 
     #[test]

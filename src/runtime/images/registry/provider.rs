@@ -168,7 +168,7 @@ impl Provider {
 
     /// Validates and caches a response.
     fn accept(&self, image: &str, output: &[u8]) -> Result<Vec<PullAuth>, String> {
-        let response: ProviderResponse = serde_json::from_slice(output).unwrap_or_default();
+        let response: ProviderResponse = shoal_model::json_text::read(output).unwrap_or_default();
         if response.kind != "CredentialProviderResponse" || response.api_version != self.config.api_version {
             return Err(format!("the output is not a CredentialProviderResponse of {}", self.config.api_version));
         }
