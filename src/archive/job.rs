@@ -19,6 +19,12 @@ use shoal_model::message_pack::decode_named;
 /// The protocol's version on the mesh. The API's `Upgrade` header names the same version.
 pub const JOB_VERSION: u16 = 1;
 
+/// The largest message of a node, except for a file. The longest is a survey, which names each of the node's volumes at
+/// most twice: this holds 16,000 names of the maximum length.
+const MAX_REPORT_BYTES: u64 = 8 << 20;
+/// The first bytes of a [`NodeMessage`] that carries a file.
+const WRITE_PREFIX: &[u8] = b"\x81\xa7Request\x81\xa5Write";
+
 /// A connection that carries one job.
 pub trait JobStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -98,15 +104,48 @@ pub(crate) async fn send(stream: &mut dyn JobStream, message: &(impl Serialize +
     stream.flush().await
 }
 
+/// Receives a message of the repository's owner.
 pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut dyn JobStream) -> io::Result<T> {
+    decode_named(&read_frame(stream, MAX_FILE_BYTES).await?).map_err(io::Error::other)
+}
+
+pub(crate) async fn receive_from_node(stream: &mut dyn JobStream) -> io::Result<NodeMessage> {
+    decode_named(&read_frame(stream, MAX_REPORT_BYTES).await?).map_err(io::Error::other)
+}
+
+/// `max_bytes` does not apply to a request that writes a file.
+async fn read_frame(stream: &mut dyn JobStream, max_bytes: u64) -> io::Result<Vec<u8>> {
     let closed = || io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed");
     let length = u64::from(stream.read_u32().await.map_err(|_| closed())?);
-    if length > MAX_FILE_BYTES {
-        return Err(io::Error::other("a message is too large"));
+    let mut body = stream.take(length);
+    let mut frame = vec![0; WRITE_PREFIX.len().min(length as usize)];
+    body.read_exact(&mut frame).await.map_err(|_| closed())?;
+    let limit = if frame == WRITE_PREFIX { MAX_FILE_BYTES } else { max_bytes };
+    if length > limit {
+        return Err(io::Error::other(format!("a message is too large: the limit is {} MiB", limit >> 20)));
     }
-    let mut frame = Vec::new();
-    if stream.take(length).read_to_end(&mut frame).await? as u64 != length {
-        return Err(closed());
+    body.read_to_end(&mut frame).await?;
+    if frame.len() as u64 == length { Ok(frame) } else { Err(closed()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn receive_error(message: NodeMessage) -> Option<String> {
+        let mut stream = io::Cursor::new(Vec::<u8>::new());
+        send(&mut stream, &message).await.unwrap();
+        stream.set_position(0);
+        receive_from_node(&mut stream).await.err().map(|error| error.to_string())
     }
-    decode_named(&frame).map_err(io::Error::other)
+
+    #[tokio::test]
+    async fn only_files_may_exceed_the_report_limit() {
+        let large = "x".repeat(8 << 20);
+        let write = FileRequest::Write("file".into(), large.clone().into());
+        assert_eq!(receive_error(NodeMessage::Request(write)).await, None);
+        assert_eq!(receive_error(NodeMessage::Progress(1)).await, None);
+        let error = receive_error(NodeMessage::Done(Err(large))).await;
+        assert_eq!(error.unwrap(), "a message is too large: the limit is 8 MiB");
+    }
 }

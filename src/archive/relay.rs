@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use tokio::time::timeout;
 
 use crate::files::FileStore;
-use crate::job::{FileReply, FileRequest, JobOutcome, JobStream, NodeMessage, VolumeJob, receive, send};
+use crate::job::{FileReply, FileRequest, JobOutcome, JobStream, NodeMessage, VolumeJob, receive_from_node, send};
 use crate::volume::VOLUMES;
 use shoal_world::task::spawn_blocking;
 
@@ -38,7 +38,7 @@ pub(crate) async fn run_job(
     let scope = Arc::new(JobScope::of(job));
     with_node(send(stream, job)).await?;
     loop {
-        match with_node(receive(stream)).await? {
+        match with_node(receive_from_node(stream)).await? {
             NodeMessage::Progress(bytes) => report_progress(bytes),
             NodeMessage::Done(result) => {
                 let printable = |text: String| text.chars().filter(|c| !c.is_control()).take(MAX_MESSAGE).collect();
