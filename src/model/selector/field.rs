@@ -48,19 +48,12 @@ fn split(text: &str) -> Vec<&str> {
 
 /// The path, whether equality is asked, and the still escaped value.
 fn cut(term: &str) -> Option<(&str, bool, &str)> {
-    let at = term.find(['=', '!']).filter(|at| term.get(*at..).is_some_and(|rest| rest != "!"))?;
-    let path = term.get(..at)?;
-    let rest = term.get(at..)?;
-    if let Some(value) = rest.strip_prefix("!=") {
-        return Some((path, false, value));
-    }
-    if let Some(value) = rest.strip_prefix("==").or_else(|| rest.strip_prefix('=')) {
-        return Some((path, true, value));
-    }
-    // A lone '!' belongs to the path: look for the operator behind it.
-    let (_, equal, value) = cut(rest.get(1..)?)?;
-    let operator = if equal { rest.find('=')? } else { rest.find("!=")? };
-    Some((term.get(..at + operator)?, equal, value))
+    let (path, value) = term.split_once('=')?;
+    // Any other '!' belongs to the path.
+    Some(match path.strip_suffix('!') {
+        Some(path) => (path, false, value),
+        None => (path, true, value.strip_prefix('=').unwrap_or(value)),
+    })
 }
 
 fn unescape(value: &str) -> Result<String, Error> {

@@ -136,3 +136,12 @@ fn field_terms_are_split_and_unescaped() {
     assert_eq!(selector.to_string(), r"a=b\,c");
     assert!(selector.matches_with(|_| Cow::Borrowed("b,c")));
 }
+
+#[test]
+fn field_selector_reads_any_number_of_exclamation_marks() {
+    let path = "!".repeat(100_000);
+    assert!(FieldSelector::parse(&path).is_err());
+    let selector = FieldSelector::parse(&format!("{path}!=a")).unwrap();
+    let term = &selector.terms[0];
+    assert_eq!((&term.path, term.equal, term.value.as_str()), (&path, false, "a"));
+}
