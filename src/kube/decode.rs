@@ -98,7 +98,7 @@ fn json(bytes: &[u8], seen: &mut DecodeState) -> Result<Value, String> {
 
 fn json_value(bytes: &[u8], state: &mut DecodeState) -> serde_json::Result<Value> {
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let value = Builder::root(state).deserialize(&mut deserializer)?;
+    let value = Builder::root(state, bytes).deserialize(&mut deserializer)?;
     deserializer.end()?;
     Ok(value)
 }

@@ -8,6 +8,7 @@ mod scan;
 mod tests;
 mod write;
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use serde_json::Value;
@@ -75,6 +76,26 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
         4..=8 => has_same_ends::<4>(one, other),
         9..=16 => has_same_ends::<8>(one, other),
         _ => one == other,
+    }
+}
+
+/// Shortens a key for the path in a message. Many messages about one body can repeat the same key.
+pub(crate) fn abbreviate_key(key: &str) -> Cow<'_, str> {
+    /// The longest valid label key has 317 bytes.
+    const MAX_PATH_KEY_BYTES: usize = 512;
+    match key.split_at(key.floor_char_boundary(MAX_PATH_KEY_BYTES)) {
+        (whole, "") => whole.into(),
+        (start, _) => format!("{start}...").into(),
+    }
+}
+
+/// A lower bound on the length of a value's JSON. Escapes do not count, and other scalars than strings count one byte.
+pub(crate) fn min_length(value: &Value) -> usize {
+    match value {
+        Value::String(text) => text.len() + 2,
+        Value::Array(items) => items.iter().fold(1, |sum, item| sum + min_length(item) + 1),
+        Value::Object(fields) => fields.iter().fold(1, |sum, (name, field)| sum + name.len() + min_length(field) + 4),
+        _ => 1,
     }
 }
 

@@ -35,7 +35,16 @@ pub fn decode(bytes: &[u8], limits: Limits) -> Result<Value, Status> {
     let mut object = Map::new();
     object.insert("apiVersion".into(), api_version.into());
     object.insert("kind".into(), kind.into());
-    Walk::new(limits).fields(name, known, raw, &mut object).map_err(malformed)?;
+    let describe = |cause: &'static str| match cause {
+        message::TOO_DEEP => malformed(&format!("{cause}: exceeded max depth of {}", limits.max_depth)),
+        message::TOO_MANY_VALUES => malformed(&format!("{cause}: more than {} values", limits.max_nodes)),
+        _ => malformed(cause),
+    };
+    // A field has at least two bytes, and yields at most four values and keys.
+    if raw.len() > limits.max_nodes / 2 {
+        Walk::dry_run(limits).fields(name, known, raw, &mut Map::new()).map_err(describe)?;
+    }
+    Walk::new(limits).fields(name, known, raw, &mut object).map_err(describe)?;
     Ok(Value::Object(object))
 }
 

@@ -7,6 +7,8 @@ use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
 use super::Limits;
+use crate::json::abbreviate_key;
+use shoal_model::json_text::measure;
 
 /// Most duplicate keys that are remembered for one body.
 const MAX_DUPLICATES: usize = 64;
@@ -20,11 +22,13 @@ pub(super) struct DecodeState {
     duplicates_met: usize,
     limits: Limits,
     nodes: usize,
+    /// Set if the text is known to exceed a limit. It is then read only to locate the error, and values are dropped.
+    is_over_limit: bool,
 }
 
 impl DecodeState {
     pub(super) fn new(limits: Limits) -> Self {
-        Self { duplicates: Vec::new(), duplicates_met: 0, limits, nodes: 0 }
+        Self { duplicates: Vec::new(), duplicates_met: 0, limits, nodes: 0, is_over_limit: false }
     }
 
     fn note_duplicate(&mut self, path: &Path<'_>) {
@@ -57,8 +61,8 @@ impl fmt::Display for Path<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Root => Ok(()),
-            Self::Key(Self::Root, key) => f.write_str(key),
-            Self::Key(parent, key) => write!(f, "{parent}.{key}"),
+            Self::Key(Self::Root, key) => f.write_str(&abbreviate_key(key)),
+            Self::Key(parent, key) => write!(f, "{parent}.{}", abbreviate_key(key)),
             Self::Index(parent, index) => write!(f, "{parent}[{index}]"),
         }
     }
@@ -72,7 +76,10 @@ pub(super) struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    pub(super) fn root(seen: &'a mut DecodeState) -> Self {
+    pub(super) fn root(seen: &'a mut DecodeState, json: &[u8]) -> Self {
+        let Limits { max_nodes, max_depth, .. } = seen.limits;
+        let size = (json.len() > max_nodes).then(|| measure(json));
+        seen.is_over_limit = size.is_some_and(|size| size.values > max_nodes || size.depth > max_depth);
         Self { seen, path: &Path::Root, depth: 0 }
     }
 
@@ -140,12 +147,16 @@ impl<'de> Visitor<'de> for Builder<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let depth = self.enter()?;
         let mut list = Vec::with_capacity(access.size_hint().unwrap_or(0).min(MAX_RESERVE));
+        let mut index = 0;
         loop {
-            let path = Path::Index(self.path, list.len());
+            let path = Path::Index(self.path, index);
             let Some(value) = access.next_element_seed(Builder { seen: self.seen, path: &path, depth })? else {
                 return Ok(Value::Array(list));
             };
-            list.push(value);
+            index += 1;
+            if !self.seen.is_over_limit {
+                list.push(value);
+            }
         }
     }
 
@@ -156,6 +167,9 @@ impl<'de> Visitor<'de> for Builder<'_> {
             self.seen.count().map_err(A::Error::custom)?;
             let path = Path::Key(self.path, &key);
             let value = access.next_value_seed(Builder { seen: self.seen, path: &path, depth })?;
+            if self.seen.is_over_limit {
+                continue;
+            }
             match map.entry(key) {
                 Entry::Vacant(entry) => {
                     entry.insert(value);

@@ -110,6 +110,10 @@ fn protobuf_gives_nothing_deeper_than_other_bodies() {
     let levels = |levels| decode(&body(levels), Format::Protobuf, Limits::REQUEST).map(|decoded| decoded.value);
     assert!(levels(90).unwrap().pointer("/metadata/managedFields/0/fieldsV1/a/a").is_some());
     assert!(levels(110).unwrap_err().message.contains("exceeded max depth of 100"));
+    // The protobuf reader itself counts embedded JSON, before it builds any value.
+    let within = |max_nodes| crate::protobuf::decode(&body(50), Limits { max_nodes, ..Limits::REQUEST });
+    assert_eq!(within(112).unwrap(), levels(50).unwrap());
+    assert!(within(100).unwrap_err().message.ends_with("too many values: more than 100 values"));
 }
 
 #[test]
@@ -219,5 +223,53 @@ fn no_mangled_body_makes_a_reader_panic() {
                 assert_eq!(error.code, 400);
             }
         }
+    }
+}
+
+#[test]
+fn values_are_counted_exactly_before_they_are_built() {
+    for (body, format) in [
+        (r#"[{"a":0},{"a":0},{"a":0}]"#, Format::Json),
+        ("[{a: 0}, {a: 0}, {a: 0}]", Format::Yaml),
+        ("[&x {a: 0}, *x, *x]", Format::Yaml),
+    ] {
+        let within = |max_nodes| decode(body.as_bytes(), format, Limits { max_nodes, ..Limits::REQUEST });
+        assert_eq!(within(10).unwrap().value, json!([{ "a": 0 }, { "a": 0 }, { "a": 0 }]));
+        assert!(within(9).unwrap_err().message.contains("more than 9 values"), "{body}");
+    }
+}
+
+#[test]
+fn paths_of_duplicates_abbreviate_long_keys() {
+    let body = format!(r#"[{{"{}":{{"a":1,"a":2}}}}]"#, "k".repeat(1000));
+    for format in [Format::Json, Format::Yaml] {
+        let decoded = decode(body.as_bytes(), format, Limits::REQUEST).unwrap();
+        assert_eq!(decoded.duplicates, [format!("[0].{}....a", "k".repeat(512))]);
+    }
+}
+
+#[test]
+fn yaml_tag_directives_are_never_processed() {
+    for end in ['\u{85}', '\u{2028}', '\u{2029}'] {
+        let body = format!("{end}%TAG !a! prefix{end}---{end}a: !a!b c\n");
+        assert!(message(&body, Format::Yaml).contains("directive name"), "{body}");
+    }
+    assert!(message("a: 'b'\n%TAG !a! c\n%TAG !a! c\n", Format::Yaml).contains("directive name"));
+    assert_eq!(yaml_value("[a%TAG, '%TAG', \"a\n%TAG\"]"), json!(["a%TAG", "%TAG", "a %TAG"]));
+}
+
+#[test]
+fn floats_keep_their_value() {
+    let spread = (1..2000).map(|index| f64::from(index).sqrt() + 0.1);
+    let floats: Vec<f64> = spread.chain([9.200_864_349_327_219, 5e-324, f64::MAX]).collect();
+    let expected = json!({ "a": floats });
+    for (body, format) in [
+        (expected.to_string(), Format::Json),
+        // A duplicate key selects the other JSON reader.
+        (format!(r#"{{"a":0,"a":{}}}"#, expected["a"]), Format::Json),
+        (expected.to_string(), Format::Yaml),
+        (serde_saphyr::to_string(&expected).unwrap(), Format::Yaml),
+    ] {
+        assert_eq!(decode(body.as_bytes(), format, Limits::REQUEST).unwrap().value, expected);
     }
 }

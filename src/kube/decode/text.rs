@@ -2,7 +2,7 @@
 
 /// The same JSON with such text replaced; `None` where there is none.
 pub(super) fn mended(bytes: &[u8]) -> Option<Vec<u8>> {
-    let text = String::from_utf8_lossy(bytes);
+    let text = replace_invalid_bytes(bytes);
     let mut out = Vec::with_capacity(text.len());
     let (mut rest, mut changed) = (&*text, text.as_bytes() != bytes);
     while let Some(at) = rest.find('\\') {
@@ -28,6 +28,16 @@ pub(super) fn mended(bytes: &[u8]) -> Option<Vec<u8>> {
     changed.then_some(out)
 }
 
+/// Replaces each byte that is not UTF-8 with U+FFFD, as Go's JSON encoder and decoder do.
+pub(super) fn replace_invalid_bytes(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    text
+}
+
 /// The number of an escape `\uXXXX` that a text begins with.
 fn unit(text: &str) -> Option<u16> {
     let digits = text.strip_prefix("\\u")?.get(..4)?;
@@ -45,6 +55,7 @@ mod tests {
         };
         check(br#"{"a":"\ud83d\ude00 \u00e4 \\ud800 \" \n"}"#, None);
         check(b"\"a\xffb\"", Some("\"a\u{FFFD}b\""));
+        check(b"\"\xe2\x82\"", Some("\"\u{FFFD}\u{FFFD}\""));
         check(br#""\ud800""#, Some("\"\u{FFFD}\""));
         check(br#""\ude00\ud83dx\ud83d""#, Some("\"\u{FFFD}\u{FFFD}x\u{FFFD}\""));
         check(br#""\ud83d\ud83d\ude00\"#, Some("\"\u{FFFD}\\ud83d\\ude00\\"));

@@ -11,6 +11,7 @@ mod tree;
 
 pub(super) use self::convert::Budget;
 pub(super) use self::scalar::number_from_float;
+use self::tree::TreeOptions;
 use super::stream::{Document, Position, SyntaxError};
 
 /// The text of one document of a stream.
@@ -71,7 +72,15 @@ pub(super) fn split(stream: &str) -> Vec<DocumentText<'_>> {
 
 /// Reads one document. Its text must end with a newline.
 pub(super) fn read(chunk: DocumentText<'_>, budget: &mut Budget) -> Result<Document, SyntaxError> {
-    let tree = syntax::parse(chunk, budget.remaining)?;
+    let values_left = budget.remaining.max_nodes;
+    let earlier_values = budget.total.max_nodes - values_left;
+    let options = TreeOptions { limits: budget.total, earlier_values, is_dry_run: false };
+    // An indicator introduces about two nodes at most, so ordinary documents are parsed only once.
+    let indicators = chunk.text.bytes().filter(|byte| matches!(byte, b',' | b':' | b'-' | b'?' | b'[' | b'{'));
+    if chunk.text.len() > values_left / 2 && indicators.count() > values_left / 2 {
+        syntax::parse(chunk, TreeOptions { is_dry_run: true, ..options })?;
+    }
+    let tree = syntax::parse(chunk, options)?;
     convert::to_json(&tree, chunk.first_line, budget)
 }
 

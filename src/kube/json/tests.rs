@@ -104,3 +104,14 @@ fn lookup_agrees_with_json_pointer() {
         }
     }
 }
+
+#[test]
+fn no_key_is_special_to_either_reader() {
+    for key in ["$serde_json::private::RawValue", "$serde_json::private::Number"] {
+        for text in ["1", r#"{"privileged":true}"#, "not JSON"] {
+            let value = json!({ "spec": { key: text } });
+            assert_eq!(serde_json::from_str::<Value>(&written(&value)).unwrap(), value);
+            assert_eq!(read(written(&value).as_bytes(), DEPTH), Some(value));
+        }
+    }
+}

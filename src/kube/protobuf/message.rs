@@ -8,23 +8,36 @@ use super::numbers::{NumberedField, slot};
 use super::wire::{FieldReader, Outcome, WireValue, text};
 use crate::decode::bounds::Limits;
 use crate::schema::{Leaf, Node, Type, type_by_id};
-use shoal_model::Timestamp;
+use shoal_model::{Timestamp, json_text};
+
+/// The errors for the limits. The caller adds their values.
+pub(super) const TOO_DEEP: &str = "the message is nested too deeply";
+pub(super) const TOO_MANY_VALUES: &str = "the message has too many values";
 
 /// A walk through one body, within its bounds.
 pub(super) struct Walk {
     depth_left: usize,
     values_left: usize,
+    /// The values and keys that the result may still have. `values_left` counts the fields on the wire.
+    nodes_left: usize,
+    is_dry_run: bool,
 }
 
 impl Walk {
     /// A walk that may cost what `limits` say.
     pub fn new(limits: Limits) -> Self {
-        Self { depth_left: limits.max_depth, values_left: limits.max_nodes }
+        let Limits { max_depth, max_nodes, .. } = limits;
+        Self { depth_left: max_depth, values_left: max_nodes, nodes_left: max_nodes, is_dry_run: false }
+    }
+
+    /// A walk that only checks the limits. Its lists, maps and embedded JSON stay empty.
+    pub fn dry_run(limits: Limits) -> Self {
+        Self { is_dry_run: true, ..Self::new(limits) }
     }
 
     /// Adds the fields of `message` to an object of type `kind`.
     pub fn fields(&mut self, message: &str, kind: &Type, bytes: &[u8], out: &mut Map<String, Value>) -> Outcome<()> {
-        self.depth_left = self.depth_left.checked_sub(1).ok_or("the message is nested too deeply")?;
+        self.depth_left = self.depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
         let mut fields = FieldReader::new(bytes);
         while let Some((number, raw)) = fields.field()? {
             self.count()?;
@@ -56,7 +69,7 @@ impl Walk {
             } else {
                 let mut schema = Map::new();
                 self.fields(&kind.name, kind, bytes_of(raw)?, &mut schema)?;
-                schemas.push(Value::Object(schema));
+                schemas.extend(self.admit_item(1)?.then_some(Value::Object(schema)));
             }
         }
         Ok(match schemas.len() {
@@ -67,8 +80,32 @@ impl Walk {
     }
 
     fn count(&mut self) -> Outcome<()> {
-        self.values_left = self.values_left.checked_sub(1).ok_or("the message has too many values")?;
+        self.values_left = self.values_left.checked_sub(1).ok_or(TOO_MANY_VALUES)?;
         Ok(())
+    }
+
+    fn count_nodes(&mut self, nodes: usize) -> Outcome<()> {
+        self.nodes_left = self.nodes_left.checked_sub(nodes).ok_or(TOO_MANY_VALUES)?;
+        Ok(())
+    }
+
+    /// Counts the `nodes` that an item adds to its list or map, and returns whether to store the item.
+    fn admit_item(&mut self, nodes: usize) -> Outcome<bool> {
+        self.count_nodes(nodes).map(|()| !self.is_dry_run)
+    }
+
+    /// Decodes embedded JSON, which shares the limits of the message.
+    fn raw_json(&mut self, json: &[u8]) -> Outcome<Option<Value>> {
+        if json.is_empty() {
+            return Ok(None);
+        }
+        if !self.is_dry_run {
+            return json_text::read(json).map(Some).map_err(|_| "a raw value is not JSON");
+        }
+        let size = json_text::measure(json);
+        // The caller counts the root.
+        self.count_nodes(size.values.saturating_sub(1))?;
+        if size.depth > self.depth_left { Err(TOO_DEEP) } else { Ok(Some(Value::Object(Map::new()))) }
     }
 
     fn field(
@@ -79,17 +116,18 @@ impl Walk {
         raw: WireValue,
         out: &mut Map<String, Value>,
     ) -> Outcome<()> {
+        let known_fields = out.len();
         match node {
             Node::List(item) => {
                 let value = self.value(item, raw)?.unwrap_or_default();
                 if let Value::Array(items) = out.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
-                    items.push(value);
+                    items.extend(self.admit_item(1)?.then_some(value));
                 }
             }
             Node::Map(item) => {
                 let (key, value) = self.entry(item, bytes_of(raw)?)?;
                 if let Value::Object(entries) = out.entry(name).or_insert_with(|| Value::Object(Map::new())) {
-                    entries.insert(key, value);
+                    entries.extend(self.admit_item(2)?.then_some((key, value)));
                 }
             }
             node => {
@@ -98,7 +136,7 @@ impl Walk {
                 }
             }
         }
-        Ok(())
+        self.count_nodes(2 * (out.len() - known_fields))
     }
 
     /// An entry of a map: a message of a key and a value.
@@ -120,7 +158,8 @@ impl Walk {
         let (mut items, mut fields) = (Vec::new(), FieldReader::new(bytes));
         while let Some((_, raw)) = fields.field()? {
             self.count()?;
-            items.push(self.value(node, raw)?.unwrap_or_default());
+            let value = self.value(node, raw)?.unwrap_or_default();
+            items.extend(self.admit_item(1)?.then_some(value));
         }
         Ok(items.into())
     }
@@ -134,6 +173,7 @@ impl Walk {
                 self.fields(&kind.name, kind, bytes_of(raw)?, &mut object)?;
                 Ok(Some(Value::Object(object)))
             }
+            Node::Leaf(Leaf::Any | Leaf::AnyObject) => self.raw_json(first(bytes_of(raw)?)?),
             Node::Leaf(leaf) => scalar(*leaf, raw),
             Node::List(item) => self.items(item, bytes_of(raw)?).map(Some),
             Node::Map(_) => Err("lists of maps are not supported"),
@@ -154,10 +194,6 @@ fn scalar(leaf: Leaf, raw: WireValue) -> Outcome<Option<Value>> {
         },
         (Leaf::IntOrString, WireValue::Bytes(bytes)) => int_or_string(bytes)?,
         (Leaf::Time | Leaf::MicroTime, WireValue::Bytes(bytes)) => return time(bytes, leaf == Leaf::MicroTime),
-        (Leaf::Any | Leaf::AnyObject, WireValue::Bytes(bytes)) => match first(bytes)? {
-            [] => return Ok(None),
-            json => serde_json::from_slice(json).map_err(|_| "a raw value is not JSON")?,
-        },
         _ => return Err("a field has the wrong wire type"),
     }))
 }

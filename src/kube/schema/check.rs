@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value};
 
 use super::graph::{Graph, Leaf, Node, Type, graph};
+use crate::json::abbreviate_key;
 
 /// What is wrong with a body, and where.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -183,7 +184,7 @@ impl Place<'_> {
                 if !out.is_empty() {
                     out.push('.');
                 }
-                out.push_str(name);
+                out.push_str(&abbreviate_key(name));
             }
             Self::Item(parent, at) => {
                 parent.write(out);
@@ -202,7 +203,7 @@ impl Place<'_> {
                 if !out.is_empty() {
                     out.push('.');
                 }
-                out.push_str(name);
+                out.push_str(&abbreviate_key(name));
             }
         }
     }

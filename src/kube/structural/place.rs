@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 
 use json_patch::jsonptr::Token;
 
+use crate::json::abbreviate_key;
+
 /// A place and the ones above it.
 #[derive(Debug, Clone, Copy)]
 pub enum Place<'a> {
@@ -51,14 +53,14 @@ impl Place<'_> {
             Self::Root(text) => out.push_str(text),
             Self::Key(parent, name) if brackets => {
                 parent.write(out, brackets);
-                let _ = write!(out, "[{name}]");
+                let _ = write!(out, "[{}]", abbreviate_key(name));
             }
             Self::Field(parent, name) | Self::Key(parent, name) => {
                 parent.write(out, brackets);
                 if !out.is_empty() {
                     out.push('.');
                 }
-                out.push_str(name);
+                out.push_str(&abbreviate_key(name));
             }
             Self::Item(parent, at) => {
                 parent.write(out, brackets);

@@ -17,7 +17,7 @@ const MAX_AMBIGUOUS_KEYS: usize = 64;
 #[derive(Debug, Clone, Copy)]
 pub(in crate::decode) struct Budget {
     pub remaining: Limits,
-    total: Limits,
+    pub total: Limits,
 }
 
 impl Budget {

@@ -6,6 +6,9 @@
 //! | `[chown, 1000:, /data]` | the string `1000:` | error |
 //! | `[!tag, a]` | a tag that ends with a comma | panic |
 //!
+//! A marker also invalidates a `%TAG` directive that `split` has not removed. The parser would compare it with every
+//! other directive, and copy its prefix into every node.
+//!
 //! Inside a scalar or a comment the marker is harmless, and [`remove`] takes it out. After a tag it causes a syntax error.
 
 use std::borrow::Cow;
@@ -24,6 +27,7 @@ pub(super) fn insert(text: &str) -> Option<Cow<'_, str>> {
         let marker = match (previous, byte) {
             (b'\\', b'\'') => Some("uFDD0"),
             (b':', b',' | b']' | b'}') => Some("\u{FDD0}"),
+            (b'%', b'T') if text.get(offset..)?.starts_with("TAG") => Some("\u{FDD0}"),
             (_, b',') if in_tag => Some("\u{FDD0}"),
             _ => None,
         };

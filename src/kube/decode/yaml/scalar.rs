@@ -4,6 +4,8 @@ use base64::Engine as _;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Number, Value};
 
+use crate::decode::text::replace_invalid_bytes;
+
 const CORE_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 /// Like Go's decoder, ignores the unused bits of the last character.
 const BASE64: GeneralPurpose =
@@ -135,9 +137,4 @@ fn float_key(value: f32) -> String {
         Some((digits, exponent)) => format!("{digits}e{exponent:+03}"),
         None => scientific.to_lowercase().replace("inf", ".inf").replace("nan", ".nan"),
     }
-}
-
-/// Replaces each byte that is not UTF-8 with U+FFFD, as Go's JSON encoder does.
-fn replace_invalid_bytes(bytes: &[u8]) -> String {
-    bytes.utf8_chunks().map(|chunk| chunk.valid().to_owned() + &"\u{FFFD}".repeat(chunk.invalid().len())).collect()
 }

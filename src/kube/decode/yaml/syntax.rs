@@ -6,10 +6,12 @@
 use libyaml_safer::{EventData, ScalarStyle};
 use serde_saphyr::granit_parser as yaml12;
 
-use super::tree::{NodeContent, Tree, TreeNode};
+use super::tree::{NodeContent, Tree, TreeNode, TreeOptions};
 use super::{DocumentText, guard};
-use crate::decode::Limits;
 use crate::decode::stream::{Position, SyntaxError};
+
+/// Longer tags have no meaning and are stored as empty, because each can repeat the prefix of a directive.
+const MAX_TAG_BYTES: usize = 32;
 
 enum ParseError {
     /// The parser rejected the text.
@@ -25,19 +27,19 @@ impl ParseError {
     }
 }
 
-pub(super) fn parse(chunk: DocumentText<'_>, limits: Limits) -> Result<Tree, SyntaxError> {
+pub(super) fn parse(chunk: DocumentText<'_>, options: TreeOptions) -> Result<Tree, SyntaxError> {
     let Some(marked) = guard::insert(chunk.text) else {
-        return parse_yaml12(chunk, limits).map_err(ParseError::into_inner);
+        return parse_yaml12(chunk, options).map_err(ParseError::into_inner);
     };
     let has_markers = marked.len() != chunk.text.len();
-    match parse_yaml11(DocumentText { text: &marked, ..chunk }, has_markers, limits) {
-        Err(ParseError::Syntax(error)) => parse_yaml12(chunk, limits).map_err(|_| error),
+    match parse_yaml11(DocumentText { text: &marked, ..chunk }, has_markers, options) {
+        Err(ParseError::Syntax(error)) => parse_yaml12(chunk, options).map_err(|_| error),
         result => result.map_err(ParseError::into_inner),
     }
 }
 
-fn parse_yaml11(chunk: DocumentText<'_>, has_markers: bool, limits: Limits) -> Result<Tree, ParseError> {
-    let mut tree = Tree::new(limits);
+fn parse_yaml11(chunk: DocumentText<'_>, has_markers: bool, options: TreeOptions) -> Result<Tree, ParseError> {
+    let mut tree = Tree::new(options);
     let mut parser = libyaml_safer::Parser::new();
     parser.set_encoding(libyaml_safer::Encoding::Utf8);
     parser.set_input(chunk.text.as_bytes());
@@ -67,9 +69,9 @@ fn parse_yaml11(chunk: DocumentText<'_>, has_markers: bool, limits: Limits) -> R
     }
 }
 
-fn parse_yaml12(chunk: DocumentText<'_>, limits: Limits) -> Result<Tree, ParseError> {
+fn parse_yaml12(chunk: DocumentText<'_>, options: TreeOptions) -> Result<Tree, ParseError> {
     let position_of = |marker: &yaml12::Marker| chunk.position(marker.line().saturating_sub(1), marker.col());
-    let mut tree = Tree::new(limits);
+    let mut tree = Tree::new(options);
     for event in yaml12::Parser::new_from_str(chunk.text) {
         let (event, span) =
             event.map_err(|error| ParseError::Syntax(position_of(error.marker()).error(error.info())))?;
@@ -78,7 +80,7 @@ fn parse_yaml12(chunk: DocumentText<'_>, limits: Limits) -> Result<Tree, ParseEr
         let content = match event {
             yaml12::Event::Scalar(text, style, _, tag) => NodeContent::Scalar {
                 text: text.into_owned(),
-                tag: tag.map(|tag| tag.to_string()),
+                tag: tag.map(|tag| Some(tag.to_string()).filter(|tag| tag.len() <= MAX_TAG_BYTES).unwrap_or_default()),
                 is_plain: style == yaml12::ScalarStyle::Plain,
             },
             yaml12::Event::SequenceStart(..) => NodeContent::Sequence(Vec::new()),
