@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::kinds::Fields;
 use super::resource::Resource;
+use super::status::{Reason, Status};
 pub use pod::pod_level_resources;
 
 /// Brings a decoded body to its stored form: normalized (no nulls, canonical quantities) and with every default.
@@ -19,6 +20,28 @@ pub fn apply(resource: &Resource, value: &mut Value) {
     resource.rules.normalize(resource, value);
     let Some(object) = value.as_object_mut() else { return };
     resource.rules.apply_defaults(object);
+}
+
+/// Like [`apply`], for an object that is being written.
+///
+/// # Errors
+/// 413 if the defaults make a custom resource exceed the limits of a request.
+pub fn try_apply(resource: &Resource, value: &mut Value) -> Result<(), Status> {
+    let Some(custom) = resource.custom().filter(|_| value.is_object()) else {
+        apply(resource, value);
+        return Ok(());
+    };
+    resource.rules.normalize(resource, value);
+    custom.schema.try_apply_defaults(value).map_err(|cause| Status::new(Reason::RequestEntityTooLarge, cause))
+}
+
+/// Checks the size that `value` would have with its defaults.
+///
+/// # Errors
+/// As [`try_apply`].
+pub fn check_size(resource: &Resource, value: &Value) -> Result<(), Status> {
+    let Some(custom) = resource.custom() else { return Ok(()) };
+    custom.schema.check_defaults(value).map_err(|cause| Status::new(Reason::RequestEntityTooLarge, cause))
 }
 
 /// A pod template as it would be stored now. An older release may have stored it with other zeros and fewer defaults.

@@ -139,8 +139,20 @@ impl Schema {
     }
 
     /// Fills in defaults, also over nulls that may not be there. Such nulls go where there is no default.
+    ///
+    /// An object that would exceed the limits of a request gets only some defaults, so a stored one is still served.
     pub fn apply_defaults(&self, object: &mut Value) {
-        default::apply(&self.root, object);
+        drop(self.try_apply_defaults(object));
+    }
+
+    /// Like [`Schema::apply_defaults`], but fails if the object would exceed the limits of a request.
+    pub(crate) fn try_apply_defaults(&self, object: &mut Value) -> Result<(), String> {
+        default::apply(&self.root, object)
+    }
+
+    /// Fails if the object with its defaults would exceed the limits of a request.
+    pub(crate) fn check_defaults(&self, object: &Value) -> Result<(), String> {
+        default::check(&self.root, object)
     }
 
     /// What is wrong with an object: at most 100 violations, e.g. `spec.replicas`, `Invalid value: "string": spec.replicas in
@@ -197,9 +209,9 @@ impl Schema {
         shape::walk(&self.root, object, &Place::Root(""), &mut |node, _, place| {
             if bytes < PATH_BYTES_MAX && (node.form == Form::Embedded || matches!(place, Place::Root(_))) {
                 let metadata = Place::Field(place, "metadata");
-                let path = metadata.path();
-                bytes += path.len();
-                found.push((path, metadata.pointer()));
+                let pointer = metadata.pointer();
+                bytes += pointer.len();
+                found.push((metadata.path(), pointer));
             }
         });
         found

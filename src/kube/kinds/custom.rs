@@ -40,7 +40,7 @@ const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// The type of a custom resource at one version.
 #[derive(shoal_model::ThreadSafe)]
 pub struct CustomType {
-    schema: Arc<Schema>,
+    pub(crate) schema: Arc<Schema>,
     /// The schemas of all versions, served or not. A stored object may be of any of them.
     schemas: Arc<BTreeMap<String, Arc<Schema>>>,
     /// The schema as its author wrote it.

@@ -216,3 +216,20 @@ fn a_long_key_is_not_copied_for_every_embedded_object_below_it() {
     let object = json!({ "spec": { "k".repeat(1 << 20): vec![json!({}); 20] } });
     assert_eq!(schema.metadata(&object).len(), 2);
 }
+
+#[test]
+fn defaults_are_measured_before_they_are_copied() {
+    let text = "x".repeat(10_000);
+    let item = json!({ "type": "object", "default": {}, "properties": { "a": { "type": "string", "default": text } } });
+    let schema = schema(&json!({ "type": "array", "items": item }).to_string());
+    for empty in [json!({}), Value::Null] {
+        let mut fitting = json!({ "spec": vec![&empty; 300] });
+        schema.try_apply_defaults(&mut fitting).unwrap();
+        assert_eq!(fitting["spec"][299]["a"], text);
+        let mut large = json!({ "spec": vec![&empty; 400] });
+        assert!(schema.try_apply_defaults(&mut large).unwrap_err().contains("more than 3145728 bytes"));
+        // A stored object is read in this way.
+        schema.apply_defaults(&mut large);
+        assert_eq!((&large["spec"][10], large["spec"].as_array().unwrap().len()), (&empty, 400));
+    }
+}

@@ -302,7 +302,7 @@ impl<'a> Pipeline<'a> {
         let uid = self.new_uid();
         self.target.check_namespace(&object)?;
         warnings.extend(strategy::merge_owners(&mut object));
-        default::apply(row, &mut object);
+        default::try_apply(row, &mut object)?;
         normalize_numbers(row, &mut object);
         // As in Kubernetes, the fields that a binding or an eviction sets have no manager.
         // A restored object keeps the managers that it had.
@@ -355,6 +355,10 @@ impl<'a> Pipeline<'a> {
         options: &WriteOptions,
         writer: &Writer<'_>,
     ) -> Result<(Value, Vec<String>), Status> {
+        // A merge copies the default of a list's key for each item, before the object is defaulted.
+        if let Change::Apply(config) = change {
+            default::check_size(self.target.resource, config)?;
+        }
         let Some(Current { record, object: old }) = current else {
             return Ok((change.first_version(&self.target, writer)?, Vec::new()));
         };

@@ -191,7 +191,7 @@ fn normalize(target: &ResourceRef<'_>, subject: &mut Value, state: Mutated) -> R
     checked.map_err(|status| Status::internal(format!("admission returned an invalid object: {}", status.message)))?;
     if own_type.is_none() {
         strategy::merge_owners(subject);
-        default::apply(resource, subject);
+        default::try_apply(resource, subject)?;
     }
     Ok(())
 }
