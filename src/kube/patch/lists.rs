@@ -6,9 +6,15 @@ use serde_json::{Map, Value};
 
 use super::strategic::{Engine, PATCH, SchemaPosition, clean};
 use super::unprocessable;
+use crate::json::min_length;
 use crate::patch::strategic::FieldRule;
-use crate::status::Status;
+use crate::status::{Reason, Status};
 use shoal_model::SharedSort as _;
+
+/// How often a list of a patch may have one key without limit on the item's size: a port can have three protocols.
+const FREE_MERGES: usize = 3;
+/// The total size of the items that one patch merges more often. Each merge copies and orders the item's lists.
+const MAX_REMERGED_BYTES: usize = 1 << 20;
 
 /// Merges a list of the patch into one of the object. What is new comes before what it has no place relative to, as
 /// Kubernetes has it.
@@ -54,24 +60,40 @@ fn merge_items<'t>(
     rule: FieldRule<'t>,
     name: &str,
 ) -> Result<Vec<Value>, Status> {
-    let mut places: HashMap<Value, usize> = HashMap::new();
+    // The index of each key, and how often its item was merged.
+    let mut places: HashMap<Value, (usize, usize)> = HashMap::new();
     for (place, old) in merged.iter().enumerate() {
         if let Some(id) = old.get(key) {
-            places.entry(id.clone()).or_insert(place);
+            places.entry(id.clone()).or_insert((place, 0));
         }
     }
     for item in items {
         let id = key_of(item, key, name)?;
-        if let Some(old) = places.get(id).and_then(|place| merged.get_mut(*place)) {
+        if let Some((place, merges)) = places.get_mut(id)
+            && let Some(old) = merged.get_mut(*place)
+        {
+            *merges += 1;
+            if *merges > FREE_MERGES {
+                charge_remerge(engine, old, name)?;
+            }
             if let Value::Object(fields) = old.take() {
                 *old = Value::Object(engine.object(fields, item, SchemaPosition::item(rule))?);
             }
         } else {
-            places.insert(id.clone(), merged.len());
+            places.insert(id.clone(), (merged.len(), 0));
             merged.push(clean(&Value::Object((*item).clone())));
         }
     }
     Ok(merged)
+}
+
+fn charge_remerge(engine: &Engine<'_>, item: &Value, name: &str) -> Result<(), Status> {
+    engine.remerged_bytes.set(engine.remerged_bytes.get() + min_length(item));
+    if engine.remerged_bytes.get() <= MAX_REMERGED_BYTES {
+        return Ok(());
+    }
+    let limit = format!("the limit for items that are merged repeatedly is {MAX_REMERGED_BYTES} bytes");
+    Err(Status::new(Reason::RequestEntityTooLarge, format!("the patch repeats a key of {name} too often: {limit}")))
 }
 
 fn key_of<'v>(item: &'v Map<String, Value>, key: &str, name: &str) -> Result<&'v Value, Status> {

@@ -1,5 +1,6 @@
 //! Strategic merge patch: a partial object whose lists merge as their type says, with directives inside.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
@@ -81,13 +82,15 @@ struct Order<'p, 't> {
 /// One merge: the types that it follows.
 pub(super) struct Engine<'t> {
     types: &'t dyn Types,
+    /// The size of the list items that were merged again because the patch repeats their key.
+    pub remerged_bytes: Cell<usize>,
 }
 
 pub(super) fn apply(types: &dyn Types, type_name: &str, current: &Value, patch: &Value) -> Result<Value, Status> {
     let (Value::Object(current), Value::Object(patch)) = (current, patch) else {
         return Err(Status::bad_request("a strategic merge patch must be a JSON object"));
     };
-    let engine = Engine { types };
+    let engine = Engine { types, remerged_bytes: Cell::new(0) };
     engine.object(current.clone(), patch, SchemaPosition::Type(type_name)).map(Value::Object)
 }
 

@@ -291,3 +291,16 @@ fn a_patch_as_long_as_a_request_is_merged_in_good_time() {
     let patched = apply(Kind::Strategic, POD, &object, &pod(json!([{ "name": "a", "env": env(20_000) }]))).unwrap();
     assert_eq!(patched["spec"]["containers"][0]["env"].as_array().unwrap().len(), 60_000);
 }
+
+#[test]
+fn strategic_patch_limits_the_work_of_repeated_keys() {
+    let pod = |containers: Vec<Value>| json!({ "spec": { "containers": containers } });
+    let patch = |repeats: usize| pod((1..=repeats).map(|nth| json!({ "name": "c", "image": nth })).collect());
+    for (bytes, repeats) in [(1 << 20, 3), (100_000, 13)] {
+        let env = json!([{ "name": "a", "value": "x".repeat(bytes) }]);
+        let with_image = |image: usize| pod(vec![json!({ "name": "c", "image": image, "env": env })]);
+        check(Kind::Strategic, POD, &with_image(0), &patch(repeats), &with_image(repeats));
+        let (code, message) = refused(Kind::Strategic, &with_image(0), &patch(repeats + 1));
+        assert!(code == 413 && message.ends_with("merged repeatedly is 1048576 bytes"), "{message}");
+    }
+}
