@@ -1,6 +1,7 @@
 //! Regular expressions in Go's syntax. Those of one object share limits on their memory and on the work of compilation.
 
 mod alphabet;
+mod flags;
 mod folding;
 mod stacking;
 mod width;
@@ -69,6 +70,8 @@ struct Matcher {
     looks: usize,
     /// The first two repetition operators that follow each other.
     stacked: Option<String>,
+    /// The first flag that Go does not have.
+    foreign_flag: Option<char>,
 }
 
 /// The expressions of a schema: what is written often is compiled once.
@@ -90,6 +93,10 @@ impl Pattern {
     pub fn is_match(&self, text: &str) -> bool {
         let Matcher { regex, alphabet, .. } = &*self.matcher;
         regex.is_match(&*alphabet.as_ref().map_or(text.into(), |alphabet| alphabet.encode(text)))
+    }
+
+    pub(crate) fn foreign_flag(&self) -> Option<char> {
+        self.matcher.foreign_flag
     }
 
     /// The cost of a match, as a multiple of a look at a value.
@@ -195,7 +202,8 @@ impl Patterns {
         let (regex, size) = self.build_smallest(&expression)?;
         self.size += size.max(alphabet.as_ref().map_or(0, Alphabet::bytes));
         let looks = width::of(&expression).div_ceil(STATES_PER_LOOK).clamp(1, size / SIZES[0]);
-        Ok(Matcher { regex, alphabet, looks, stacked: stacked_repetition(&translated) })
+        let foreign_flag = flags::foreign_flag(&translated);
+        Ok(Matcher { regex, alphabet, looks, stacked: stacked_repetition(&translated), foreign_flag })
     }
 
     /// Returns the automaton and the first of [`SIZES`] that it fits into.

@@ -39,13 +39,15 @@ pub fn plan(
         depth: 0,
         deepest: 0,
         failure: None,
+        foreign_flag: None,
     };
     let root = planner.plan(&ast.root);
     if let Some(failure) = planner.failure {
         return Err(CompileError::Instantiation(failure));
     }
     let result_type = checked.map_or(Type::Dyn, |checked| checked.type_of(ast.root.id).clone());
-    Ok(Program { root, depth: planner.deepest, result_type, references: planner.references })
+    let Planner { deepest: depth, references, foreign_flag, .. } = planner;
+    Ok(Program { root, depth, result_type, references, foreign_flag })
 }
 
 struct Planner<'p> {
@@ -62,6 +64,7 @@ struct Planner<'p> {
     deepest: usize,
     /// The first error. Planning continues with a placeholder.
     failure: Option<String>,
+    foreign_flag: Option<char>,
 }
 
 impl<'p> Planner<'p> {
@@ -256,6 +259,7 @@ impl<'p> Planner<'p> {
             },
             _ => None,
         };
+        self.foreign_flag = self.foreign_flag.or_else(|| pattern.as_ref()?.foreign_flag());
         Op::Call(Box::new(CallNode { name: name.into(), overloads, resolved: resolved.is_some(), operands, pattern }))
     }
 

@@ -19,9 +19,18 @@ pub struct Program {
     pub(crate) result_type: Type,
     /// The global variables that are read, each with its first constant selection, if any.
     pub(crate) references: BTreeSet<(Box<str>, Option<Box<str>>)>,
+    /// The first flag of a constant regular expression that Go does not have.
+    pub(crate) foreign_flag: Option<char>,
 }
 
 impl Program {
+    /// Fails if Kubernetes would reject a flag of a regular expression. Only validation calls this, because stored
+    /// expressions with such a flag must keep working.
+    pub fn check_regex_flags(&self) -> Result<(), String> {
+        let Some(flag) = self.foreign_flag else { return Ok(()) };
+        Err(format!("error parsing regexp: invalid or unsupported Perl syntax: `(?{flag}`"))
+    }
+
     /// The type that the checker derived, or `dyn` for an unchecked expression.
     pub fn result_type(&self) -> &Type {
         &self.result_type

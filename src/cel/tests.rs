@@ -261,3 +261,21 @@ fn unchecked_program_dispatches_at_run_time() {
     activation.bind("y", Value::Int(2));
     assert_eq!(program.evaluate(&activation, &mut Budget::new(100)).unwrap().as_int(), Some(3));
 }
+
+#[test]
+fn double_accepts_an_underscore_only_between_digits() {
+    assert_eq!(run("double('1_0') == 10.0 && double('1.2_5e0_1') == 12.5").0, Ok(json!(true)));
+    for text in ["_1", "1_", "1__0", "1_.0", "1e_1", "i_nf"] {
+        assert!(run(&format!("double('{text}')")).0.is_err(), "{text}");
+    }
+}
+
+#[test]
+fn regex_flags_that_go_lacks_fail_only_validation() {
+    for (pattern, is_valid) in [("(?x)a b", false), ("(?iR:ab)", false), (r"(?i)\bAB", true), (r"ab|\(?x|[(?x)]", true)]
+    {
+        let source = format!("'ab'.matches(r'{pattern}')");
+        assert_eq!(Env::new().compile(&source).unwrap().check_regex_flags().is_ok(), is_valid, "{pattern}");
+        assert_eq!(run(&source).0, Ok(json!(true)), "{pattern}");
+    }
+}

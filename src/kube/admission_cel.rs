@@ -94,6 +94,16 @@ impl ExpressionCompiler {
         program
     }
 
+    /// Like [`Self::compile`], for an expression that a client writes.
+    pub(crate) fn validate(&mut self, kind: ExpressionKind, source: &str) -> Result<(), String> {
+        self.compile(kind, source)?.check_regex_flags()
+    }
+
+    /// Like [`Self::declare_variable`], for an expression that a client writes.
+    pub(crate) fn validate_variable(&mut self, name: &str, source: &str) -> Result<(), String> {
+        self.declare_variable(name, source)?.check_regex_flags()
+    }
+
     /// Returns the syntax and type errors of an expression, whatever its result type.
     pub fn issues(&self, source: &str) -> Option<String> {
         let env = self.env_for(ExpressionKind::Variable, source);

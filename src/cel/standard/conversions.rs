@@ -92,7 +92,12 @@ fn to_double<'a>(context: &mut CallContext<'_>, args: &[Value<'a>]) -> EvalResul
         [Value::Uint(number)] => *number as f64,
         // Go refuses a finite number that rounds to infinity.
         _ => parse(context, args, "double", |text| {
-            text.parse().ok().filter(|number: &f64| !number.is_infinite() || text.contains(['i', 'I']))
+            // Go allows an underscore between two digits.
+            let is_digit = |character: char| character.is_ascii_digit();
+            let mut neighbors = text.split('_').zip(text.split('_').skip(1));
+            let is_valid = neighbors.all(|(left, right)| left.ends_with(is_digit) && right.starts_with(is_digit));
+            let number: f64 = text.replace('_', "").parse().ok()?;
+            (is_valid && (!number.is_infinite() || text.contains(['i', 'I']))).then_some(number)
         })?,
     }))
 }

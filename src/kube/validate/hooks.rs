@@ -208,7 +208,7 @@ fn expression(
 ) {
     if expression.text().trim().is_empty() {
         found.required(expression, missing);
-    } else if let Err(message) = compiler.compile(kind, expression.text()) {
+    } else if let Err(message) = compiler.validate(kind, expression.text()) {
         found.invalid(expression, &message);
     }
 }
@@ -224,7 +224,7 @@ fn variables(variables: &Field, compiler: &mut ExpressionCompiler, found: &mut C
         let source = variable.get("expression");
         if source.text().trim().is_empty() {
             found.required(&source, "expression is not specified");
-        } else if let Err(message) = compiler.declare_variable(name.text(), source.text()) {
+        } else if let Err(message) = compiler.validate_variable(name.text(), source.text()) {
             found.invalid(&source, &message);
         }
     }

@@ -79,6 +79,11 @@ impl<'a> RuleSource<'a> {
         let env = Env::new().variable("self", decl.cel_type.clone()).variable("oldSelf", old_type);
         let mut compile = |name: &str| {
             let compiled = compile_expression(&env, name, self.text(name), decl, patterns);
+            if let Ok((program, _)) = &compiled
+                && let Err(detail) = program.check_regex_flags()
+            {
+                faults.add(self.invalid(name, &detail));
+            }
             compiled.map_err(|detail| faults.add_uncompiled(self.invalid_rule(name, &detail), &detail)).ok()
         };
         let (program, cost) = compile("rule")?;

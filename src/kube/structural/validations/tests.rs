@@ -143,3 +143,12 @@ fn rules_that_do_not_compile_leave_the_others_in_force() {
     let outcome = evaluate(&schema, None, "1", RUNTIME_BUDGET);
     assert_eq!(lines(&outcome.violations), "spec: Invalid value: 1: failed rule: self > 1");
 }
+
+#[test]
+fn a_rule_with_a_flag_that_go_lacks_is_a_fault_and_is_still_evaluated() {
+    let schema = schema(r#"{"type":"string","maxLength":9,RULES:[{"rule":"self.matches('(?x)a b')"}]}"#);
+    assert!(faults(&schema).ends_with("invalid or unsupported Perl syntax: `(?x`"), "{}", faults(&schema));
+    for (value, violations) in [(r#""ab""#, 0), (r#""a b""#, 1)] {
+        assert_eq!(evaluate(&schema, None, value, RUNTIME_BUDGET).violations.len(), violations);
+    }
+}
