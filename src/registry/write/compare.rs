@@ -53,14 +53,13 @@ pub(crate) fn normalize_numbers(resource: &Resource, object: &mut Value) {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "the number is an integer in range")]
 fn drop_zero_fractions(value: &mut Value) {
-    /// Up to 2^53, a float holds every integer exactly.
-    const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
     match value {
         Value::Number(number) if number.is_f64() => {
-            if let Some(float) = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() <= MAX_EXACT) {
-                *number = (float as i64).into();
+            // Above 2^53 a cast gives other digits: Go pads the shortest decimal form with zeros, as `Display` does.
+            let whole = number.as_f64().filter(|float| float.fract() == 0.0 && float.abs() < 1e19);
+            if let Some(integer) = whole.and_then(|float| float.to_string().parse::<i64>().ok()) {
+                *number = integer.into();
             }
         }
         Value::Array(items) => items.iter_mut().for_each(drop_zero_fractions),
@@ -80,6 +79,13 @@ mod tests {
         let mut value = json!({ "a": 1.0, "b": [2, -3.0, 1.5], "large": [1e300, 9_007_199_254_740_993_i64] });
         drop_zero_fractions(&mut value);
         assert_eq!(value, json!({ "a": 1, "b": [2, -3, 1.5], "large": [1e300, 9_007_199_254_740_993_i64] }));
+    }
+
+    #[test]
+    fn large_whole_floats_get_the_digits_that_go_writes() {
+        let mut value = json!([1e17, -1.234_567_890_123_456_8e18, 9.3e18]);
+        drop_zero_fractions(&mut value);
+        assert_eq!(value, json!([100_000_000_000_000_000_i64, -1_234_567_890_123_456_800_i64, 9.3e18]));
     }
 
     #[test]
