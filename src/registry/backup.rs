@@ -14,6 +14,7 @@ use shoal_kube::catalog::Catalog;
 use shoal_kube::schema;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::ObjectKey;
+use shoal_model::json_text;
 use shoal_plan::cluster::restore::may_touch;
 use shoal_store::OpAction;
 
@@ -50,7 +51,7 @@ fn action(key: &ObjectKey, value: Option<Bytes>) -> Result<Result<OpAction, Stri
         return Err(Status::new(Reason::Forbidden, format!("{key} is managed by the cluster and cannot be restored")));
     }
     let Some(value) = value else { return Ok(Ok(OpAction::Delete)) };
-    let mut object: Value = match serde_json::from_slice(&value) {
+    let mut object: Value = match json_text::read(&value) {
         Ok(object) => object,
         Err(error) => return Ok(Err(error.to_string())),
     };

@@ -24,6 +24,7 @@ use crate::server::service::Service;
 use shoal_kube::json::{list, number, set, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
+use shoal_model::json_text;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_registry::identity::Identity;
 use shoal_registry::parse;
@@ -160,7 +161,7 @@ async fn read_token(body: Body) -> Result<String, Status> {
     let read = tokio::time::timeout(READ_TIMEOUT, Limited::new(body, MAX_LOGIN_BYTES).collect()).await;
     let read = read.map_err(|_| Status::new(Reason::RequestTimeout, "timed out reading the request body"))?;
     let bytes = read.map_err(|error| Status::bad_request(format!("failed to read the token: {error}")))?.to_bytes();
-    let login: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+    let login: Value = json_text::read(&bytes).unwrap_or_default();
     match text(&login, "/token").trim() {
         "" if login.get("code").is_some() => {
             Err(Status::new(Reason::Unauthorized, "a code works only at the address that `shoal dashboard` prints"))

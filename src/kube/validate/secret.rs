@@ -1,12 +1,15 @@
 //! Secrets: their size, and what each type of them must have.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
-use serde_json::{Map, Value};
+use serde::de::IgnoredAny;
 
 use super::causes::Causes;
 use super::field::Field;
 use super::small::{DATA_MAX, decoded};
 use super::syntax;
+use shoal_model::json_text;
 
 /// Keys that a type must have.
 const KEYS: &[(&str, &[&str])] = &[
@@ -57,7 +60,7 @@ pub fn secret(secret: &Field, found: &mut Causes) {
 /// Why base64 text stands for no JSON object, in the words of Go's decoder where they are few.
 fn json_fault(text: &str) -> Option<String> {
     let bytes = base64::engine::general_purpose::STANDARD.decode(text).unwrap_or_default();
-    let Err(error) = serde_json::from_slice::<Option<Map<String, Value>>>(&bytes) else { return None };
+    let Err(error) = json_text::read::<Option<BTreeMap<String, Option<IgnoredAny>>>>(&bytes) else { return None };
     let first = bytes.iter().find(|byte| !byte.is_ascii_whitespace()).copied();
     Some(match first {
         None => "unexpected end of JSON input".to_owned(),

@@ -17,6 +17,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
+use shoal_model::json_text::{self, MAX_MESSAGE_VALUES};
 use shoal_store::Store;
 
 /// The messages.
@@ -59,7 +60,8 @@ struct WorkerTokens(Arc<dyn TokenSource>, Pacer);
 #[async_trait]
 impl Handler<TokenCalls> for WorkerTokens {
     async fn handle(&self, from: &NodeId, call: TokenCall) -> Result<Result<Value, RefusedStatus>, Rejection> {
-        let body = serde_json::from_str(&call.body).map_err(|error| Rejection::UnknownMessage(error.to_string()))?;
+        let body = json_text::read_with_limit(call.body.as_bytes(), MAX_MESSAGE_VALUES)
+            .map_err(|error| Rejection::UnknownMessage(error.to_string()))?;
         let _turn = self.1.admit().await;
         let made = self.0.request(&from.0, (&call.namespace, &call.name), body).await;
         Ok(made.map_err(|status| RefusedStatus::from(&status)))

@@ -16,6 +16,7 @@ use super::rules::CompiledRules;
 use super::settings::OidcSettings;
 use shoal_kube::json::text;
 use shoal_model::Timestamp;
+use shoal_model::json_text::{self, MAX_MESSAGE_VALUES};
 
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -80,7 +81,7 @@ impl Issuer {
         let (signed, signature) = token.rsplit_once('.').ok_or("the token is not a JSON Web Token")?;
         let decoded = |text: &str| URL_SAFE_NO_PAD.decode(text).map_err(|error| error.to_string());
         let head = decoded(signed.split('.').next().unwrap_or_default())?;
-        let head: Head = serde_json::from_slice(&head).map_err(|error| error.to_string())?;
+        let head: Head = json_text::read(&head).map_err(|error| error.to_string())?;
         let signature = decoded(signature)?;
         let is_signed = |keys: &[PublicKey]| {
             let named = |key: &&PublicKey| head.kid.is_empty() || key.id.is_empty() || key.id == head.kid;
@@ -133,7 +134,7 @@ impl Issuer {
                 return Err(format!("{url}: the response is too large"));
             }
         }
-        serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))
+        json_text::read_with_limit(&body, MAX_MESSAGE_VALUES).map_err(|error| format!("{url}: {error}"))
     }
 }
 

@@ -18,6 +18,7 @@ use tokio::sync::{Mutex, Semaphore};
 use super::settings::OidcSettings;
 use shoal_kube::json::text;
 use shoal_model::Timestamp;
+use shoal_model::json_text::{self, MAX_MESSAGE_VALUES};
 
 /// The scopes that are requested by default, if the issuer supports them.
 const DEFAULT_SCOPES: [&str; 4] = ["email", "profile", "groups", "offline_access"];
@@ -218,7 +219,7 @@ impl LoginClient {
                 return Err(TokenExchangeError::Unavailable("the issuer's response is too large".to_owned()));
             }
         }
-        Ok((response.status(), serde_json::from_slice(&body).unwrap_or_default()))
+        Ok((response.status(), json_text::read_with_limit(&body, MAX_MESSAGE_VALUES).unwrap_or_default()))
     }
 }
 

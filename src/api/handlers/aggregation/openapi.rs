@@ -6,19 +6,26 @@
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
-use shoal_kube::json::at;
-use shoal_model::CollectTree as _;
+use shoal_kube::json::{at, list};
+use shoal_model::{CollectTree as _, json_text};
 use shoal_plan::aggregation::RemoteApi;
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
+/// The most values and keys in a version 2 document, which has at most 16 MiB.
+const MAX_DOCUMENT_VALUES: usize = 2_000_000;
+/// The totals of the shared parameters that are inlined.
+const MAX_INLINED_BYTES: usize = 16 << 20;
+const MAX_INLINED_VALUES: usize = 500_000;
 
 /// Returns the JSON of the `paths` and `definitions` of `api` in a version 2 document.
 pub fn extract_v2(api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
-    let document: Value = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+    let document: Value =
+        json_text::read_with_limit(document, MAX_DOCUMENT_VALUES).map_err(|error| error.to_string())?;
     let prefix = format!("/apis/{}/", api.group_version());
     let all = at(&document, "/paths").as_object().ok_or("the document has no paths")?;
     let own = all.iter().filter(|(path, item)| path.starts_with(&prefix) && item.is_object());
     let mut paths: Map<String, Value> = own.map(|(path, item)| (path.clone(), item.clone())).collect_tree();
+    check_inlined_size(&paths, &document)?;
     let mut pending = Vec::new();
     for item in paths.values_mut() {
         inline_parameters(item, &document)?;
@@ -47,13 +54,35 @@ pub fn check_v3(_api: &RemoteApi, document: &[u8]) -> Result<Vec<u8>, String> {
     Ok(document.to_vec())
 }
 
+/// Fails if [`inline_parameters`] would copy too much for all `paths` together.
+fn check_inlined_size(paths: &Map<String, Value>, document: &Value) -> Result<(), String> {
+    let operations = paths.values().filter_map(Value::as_object).flat_map(Map::values);
+    let parameters = paths.values().chain(operations).flat_map(|holder| list(holder, "/parameters"));
+    let (mut bytes, mut values) = (0, 0);
+    for shared in parameters.filter_map(|parameter| shared_parameter(parameter.get("$ref")?.as_str()?, document)) {
+        let text = shared.to_string();
+        bytes += text.len();
+        values += json_text::measure(text.as_bytes()).values;
+        if bytes > MAX_INLINED_BYTES || values > MAX_INLINED_VALUES {
+            return Err(format!(
+                "shared parameters expand to more than {MAX_INLINED_BYTES} bytes or {MAX_INLINED_VALUES} values"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn shared_parameter<'d>(reference: &str, document: &'d Value) -> Option<&'d Value> {
+    at(document, "/parameters").get(reference.strip_prefix("#/parameters/")?)
+}
+
 /// Replaces references to shared parameters, which the merged document does not have.
 fn inline_parameters(holder: &mut Value, document: &Value) -> Result<(), String> {
     /// Bounds the growth of a document that refers to one large parameter many times.
     const MAX_PARAMETER_BYTES: usize = 8 << 10;
     for parameter in holder.get_mut("parameters").and_then(Value::as_array_mut).into_iter().flatten() {
         if let Some(reference) = parameter.get("$ref").and_then(Value::as_str) {
-            let shared = reference.strip_prefix("#/parameters/").and_then(|name| at(document, "/parameters").get(name));
+            let shared = shared_parameter(reference, document);
             let shared = shared.filter(|shared| shared.to_string().len() <= MAX_PARAMETER_BYTES);
             *parameter = shared.ok_or_else(|| format!("{reference:?} is not defined or is too large"))?.clone();
         }
@@ -105,6 +134,20 @@ fn check_schema(schema: &Value, referenced: &mut Vec<String>) -> Result<(), Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn aggregation_limits_the_total_of_inlined_parameters() {
+        let spec = json!({ "group": "a.b", "version": "v1", "service": {} });
+        let api = RemoteApi::read(&json!({ "metadata": { "name": "v1.a.b" }, "spec": spec })).unwrap();
+        let extract = |references: usize| {
+            let parameters = vec![json!({ "$ref": "#/parameters/p" }); references];
+            let paths = json!({ "/apis/a.b/v1/c": { "parameters": parameters, "get": { "parameters": parameters } } });
+            let document = json!({ "paths": paths, "parameters": { "p": { "enum": vec![0; 4000] } } });
+            extract_v2(&api, document.to_string().as_bytes())
+        };
+        assert!(extract(2).is_ok());
+        assert!(extract(63).unwrap_err().ends_with("more than 16777216 bytes or 500000 values"));
+    }
 
     #[test]
     fn aggregation_rejects_schemas_that_would_break_the_merged_document() {

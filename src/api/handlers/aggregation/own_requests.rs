@@ -14,6 +14,7 @@ use super::headers::{escape, own_request};
 use crate::client::ResponseLimits;
 use shoal_kube::json::{list, text};
 use shoal_kube::status::{Reason, Status};
+use shoal_model::json_text;
 use shoal_plan::aggregation::RemoteApi;
 use shoal_world::pool;
 
@@ -47,7 +48,7 @@ impl ExtensionApi {
     /// The resource of a kind, from the server's last discovery document.
     pub fn resource_of(&self, kind: &str) -> Option<String> {
         let download = self.aggregator.backend(&self.api).observed.lock().resources.clone()?;
-        let resources: Value = serde_json::from_slice(&download.bytes).ok()?;
+        let resources: Value = json_text::read(&download.bytes).ok()?;
         let resource = list(&resources, "").iter().find(|resource| text(resource, "/responseKind/kind") == kind)?;
         Some(text(resource, "/resource").to_owned())
     }
@@ -66,7 +67,7 @@ impl ExtensionApi {
             }
             let response = client.send(request, LIMITS).await.map_err(|error| self.unavailable(&error.to_string()))?;
             let bytes = response.body();
-            let decoded = pool::run(bytes.len(), async { serde_json::from_slice::<Value>(bytes) }).await;
+            let decoded = pool::run(bytes.len(), async { json_text::read::<Value>(bytes) }).await;
             let reason = match response.status() {
                 status if status.is_success() => {
                     return decoded.map_err(|error| self.unavailable(&format!("the response is not JSON: {error}")));

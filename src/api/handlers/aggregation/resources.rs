@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_model::json_text;
 use shoal_plan::aggregation::RemoteApi;
 
 /// An `APIResourceDiscovery` of `apidiscovery.k8s.io/v2`.
@@ -64,7 +65,7 @@ struct ListedResource {
 
 /// Returns the JSON of a list of [`DiscoveredResource`], ordered by name.
 pub fn convert(api: &RemoteApi, list: &[u8]) -> serde_json::Result<Vec<u8>> {
-    let list: ResourceList = serde_json::from_slice(list)?;
+    let list: ResourceList = json_text::read(list)?;
     let mut by_name: BTreeMap<String, DiscoveredResource> = BTreeMap::new();
     for listed in list.resources.unwrap_or_default() {
         let (name, subresource) = listed.name.split_once('/').unwrap_or((listed.name.as_str(), ""));
