@@ -124,3 +124,68 @@ async fn lists_and_texts_over_their_bounds_are_refused() {
         assert!(answer.code == 422 && answer.text.contains(says), "{}", answer.text);
     }
 }
+
+/// Gets an object as JSON, pretty JSON and YAML, and optionally as protobuf.
+async fn get_in_every_encoding(api: &TestApi, path: &str, has_protobuf: bool) -> Vec<Value> {
+    let texts = [("json", "", Format::Json), ("json", "?pretty=true", Format::Json), ("yaml", "", Format::Yaml)];
+    let protobuf = has_protobuf.then_some(("vnd.kubernetes.protobuf", "", Format::Protobuf));
+    let mut objects = Vec::new();
+    for (media, query, format) in texts.into_iter().chain(protobuf) {
+        let request = Request::get(format!("{path}{query}")).header(ACCEPT, format!("application/{media}"));
+        let response = api.raw(request.body(body::empty()).unwrap(), Some(Identity::admin())).await;
+        assert_eq!(response.status(), 200, "{media}{query}");
+        let bytes = response.into_body().collect().await.unwrap().to_bytes();
+        objects.push(decode::decode(&bytes, format, Limits::REQUEST).unwrap().value);
+    }
+    objects
+}
+
+#[tokio::test]
+async fn the_raw_value_key_stays_text_in_every_encoding() {
+    let api = TestApi::start().await;
+    let pods = "/api/v1/namespaces/default/pods";
+    for (name, text) in [("a", r#"{"privileged":"true"}"#), ("b", "not JSON")] {
+        let csi = json!({ "driver": "example.com", "volumeAttributes": { "$serde_json::private::RawValue": text } });
+        let spec = json!({ "containers": [{ "name": "c", "image": "i" }], "volumes": [{ "name": "v", "csi": csi }] });
+        api.ok("POST", pods, json!({ "metadata": { "name": name }, "spec": spec })).await;
+        for pod in get_in_every_encoding(&api, &format!("{pods}/{name}"), true).await {
+            assert_eq!(pod["spec"]["volumes"][0]["csi"], csi);
+        }
+    }
+}
+
+/// Defines a custom resource with the given schema of its `spec`, and returns the path of its collection.
+async fn define_cars(api: &TestApi, spec: Value) -> &'static str {
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let schema = json!({ "openAPIV3Schema": { "type": "object", "properties": { "spec": spec } } });
+    let versions = json!([{ "name": "v1", "served": true, "storage": true, "schema": schema }]);
+    let names = json!({ "plural": "cars", "kind": "Car" });
+    let spec = json!({ "group": "a.b", "scope": "Cluster", "names": names, "versions": versions });
+    let mut created = api.ok("POST", definitions, json!({ "metadata": { "name": "cars.a.b" }, "spec": spec })).await;
+    created["status"]["conditions"] = json!([{ "type": "Established", "status": "True" }]);
+    api.ok("PUT", &format!("{definitions}/cars.a.b/status"), created).await;
+    "/apis/a.b/v1/cars"
+}
+
+fn car(spec: &Value) -> Value {
+    json!({ "apiVersion": "a.b/v1", "kind": "Car", "metadata": { "name": "a" }, "spec": spec })
+}
+
+#[tokio::test]
+async fn numbers_of_custom_resources_keep_their_value() {
+    let api = TestApi::start().await;
+    let cars = define_cars(&api, json!({ "type": "array", "items": { "type": "number" } })).await;
+    api.ok("POST", cars, car(&json!([9.200_864_349_327_219, 1e17]))).await;
+    for car in get_in_every_encoding(&api, &format!("{cars}/a"), false).await {
+        assert_eq!(car["spec"], json!([9.200_864_349_327_219, 100_000_000_000_000_000_i64]));
+    }
+}
+
+#[tokio::test]
+async fn defaults_that_exceed_the_request_limit_are_refused() {
+    let api = TestApi::start().await;
+    let item = json!({ "type": "object", "properties": { "a": { "type": "string", "default": "x".repeat(10_000) } } });
+    let cars = define_cars(&api, json!({ "type": "array", "items": item })).await;
+    let response = api.send("POST", cars, car(&Value::Array(vec![json!({}); 400]))).await;
+    assert!(response.code == 413 && response.text.contains("defaults of its schema"), "{}", response.text);
+}
