@@ -5,6 +5,8 @@
 
 #[path = "tidy/cycles.rs"]
 mod cycles;
+#[path = "tidy/decoders.rs"]
+mod decoders;
 #[path = "tidy/features.rs"]
 mod features;
 #[path = "tidy/file_budget.rs"]

@@ -40,3 +40,15 @@ fn crates_with_tests_depend_on_all_features() {
     }
     none(&faults);
 }
+
+/// With `raw_value` or `arbitrary_precision`, one key of an object has a special meaning. Without `float_roundtrip`,
+/// numbers change when they are parsed.
+#[test]
+fn serde_json_has_no_feature_that_changes_the_meaning_of_a_text() {
+    for packages in ["--package=shoal", "--workspace --exclude=shoal-fuzz"] {
+        let crates = features(&format!("--edges=normal,no-proc-macro {packages}"));
+        let line = crates.iter().find(|line| line.starts_with("serde_json v")).unwrap();
+        let enabled = ["raw_value", "arbitrary_precision", "float_roundtrip"].map(|feature| line.contains(feature));
+        assert_eq!(enabled, [false, false, true], "{line}");
+    }
+}

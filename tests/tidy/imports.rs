@@ -73,6 +73,30 @@ pub fn graph(directory: &str, files: &BTreeMap<String, String>) -> Graph {
     graph
 }
 
+/// The paths that the product code of one file names, with its `use` declarations applied. A `use` counts too, and a
+/// glob ends with `*`.
+pub fn expanded_paths<'a>(mut tokens: &[Token<'a>]) -> Vec<Vec<&'a str>> {
+    let (mut imports, mut paths) = (Vec::new(), Vec::new());
+    while let Some(token) = tokens.split_off_first() {
+        if token.text == "use" {
+            take(&mut tokens, "::");
+            parse_use_tree(&mut tokens, Vec::new(), false, &mut imports);
+        } else if token.is_word() {
+            paths.push(parse_inline_path(token, &mut tokens).map_or_else(|| vec![token.text], |path| path.segments));
+        }
+    }
+    for path in &mut paths {
+        if let Some(import) = imports.iter().find(|import| import.binds == path.first().copied()) {
+            path.splice(..1, import.segments.iter().copied());
+        }
+    }
+    for Reference { mut segments, binds, .. } in imports {
+        segments.extend(binds.filter(|name| *name == "*"));
+        paths.push(segments);
+    }
+    paths
+}
+
 impl<'a> Crate<'a> {
     fn parse_file(&mut self, path: &[&'a str]) {
         let name = if path.is_empty() { "lib".to_owned() } else { path.join("/") };
