@@ -48,6 +48,7 @@ pub mod sandbox_security;
 pub mod security;
 pub mod selinux;
 pub mod shutdown;
+mod source_cache;
 pub mod static_pod;
 pub mod status;
 pub mod trust_bundle;

@@ -20,7 +20,7 @@ use super::tokens::TokenTerms;
 pub use mounts::{shared_memory, termination_file};
 use shoal_model::Quantity;
 use shoal_plan::pod::containers;
-use shoal_plan::pod::env::Environment;
+use shoal_plan::pod::env::{EnvBudget, Environment};
 use shoal_plan::pod::fields::SpecInputs;
 use shoal_plan::pod::huge_pages;
 use shoal_plan::pod::runtime_spec::{self, PinnedNamespaces};
@@ -167,22 +167,25 @@ pub async fn container(
     let slot = containers::all_slots(&site.pod, &added).find(|slot| slot.name() == name);
     let slot = slot.ok_or_else(|| config(format!("container {name:?} not found")))?;
     let with_files = env_files::resolve(site, slot.container).await.map_err(config)?;
+    let mut budget = EnvBudget::default();
     let Environment { variables: env, skipped } = {
         let sources = ObjectSources { objects: &*site.parts.objects, tokens: &BTreeMap::new() };
-        env::of(&with_files, &facts(site, &sources)).map_err(config)?
+        env::of(&with_files, &facts(site, &sources), &mut budget).map_err(config)?
     };
-    let (mounts, block_devices) = mounts::of(site, &slot, attempt, &env).await.map_err(|error| match error {
+    let mounted = mounts::of(site, &slot, attempt, &env, &mut budget).await;
+    let (mounts, block_devices) = mounted.map_err(|error| match error {
         Error::Create(message) => ActionFailure { reason: "CreateContainerError", message },
         error => config(error.to_string()),
     })?;
     let container = slot.container;
+    let command = container.command.as_deref().unwrap_or_default();
     let memory_bytes = site.parts.node.machine.memory_bytes;
     let spec = ContainerSpec {
         id: site.id(name, attempt),
         sandbox: sandbox(site).map_err(|error| config(error.to_string()))?,
         image_id: image_id.to_owned(),
-        command: env::expand_all(container.command.as_deref().unwrap_or_default(), &env),
-        args: env::expand_all(container.args.as_deref().unwrap_or_default(), &env),
+        command: env::expand_all(command, &env, &mut budget).map_err(config)?,
+        args: env::expand_all(container.args.as_deref().unwrap_or_default(), &env, &mut budget).map_err(config)?,
         working_dir: container.working_dir.clone().unwrap_or_default(),
         mounts,
         resources: resources::of_container(&site.pod, container, memory_bytes),

@@ -2,14 +2,37 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, Pod, Service};
+use k8s_openapi::api::core::v1::{Container, EnvFromSource, EnvVarSource, Pod, Service};
 
 use super::containers;
 use super::fields::SpecInputs;
+use super::source_cache::{SourceCache, SourceKind};
 use shoal_model::{CollectTree as _, ObjectKey};
 
 /// Name and namespace of the service that every container is told of.
 const API_SERVICE: (&str, &str) = ("kubernetes", "default");
+/// Limit for the expanded environment, command, arguments and `subPathExpr` of one container. Linux's `execve` accepts
+/// at most 6 MiB. The margin is for variables that later definitions replace.
+const MAX_EXPANDED_BYTES: usize = 16 << 20;
+/// Counted for each variable in addition to its name and value. `execve` counts 10 bytes.
+const VARIABLE_BYTES: usize = 16;
+
+/// Counts the bytes that the expansions of one container have produced.
+#[derive(Debug, Default)]
+pub struct EnvBudget {
+    used_bytes: usize,
+}
+
+impl EnvBudget {
+    fn charge(&mut self, bytes: usize) -> Result<(), String> {
+        self.used_bytes += bytes;
+        if self.used_bytes <= MAX_EXPANDED_BYTES {
+            return Ok(());
+        }
+        let limit = MAX_EXPANDED_BYTES >> 20;
+        Err(format!("the container's environment, command, args and subPathExpr exceed the limit of {limit} MiB"))
+    }
+}
 
 /// What a container finds in its environment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,16 +47,24 @@ pub struct Environment {
 ///
 /// # Errors
 /// Why the container cannot be made yet (`CreateContainerConfigError`).
-pub fn of(container: &Container, facts: &SpecInputs<'_>) -> Result<Environment, String> {
+pub fn of(container: &Container, facts: &SpecInputs<'_>, budget: &mut EnvBudget) -> Result<Environment, String> {
     let services = service_variables(facts)?;
     let (mut own, mut skipped) = (BTreeMap::new(), Vec::new());
+    let mut cache = SourceCache::default();
     for source in container.env_from.iter().flatten() {
-        skipped.extend(from_source(source, facts, &mut own)?);
+        skipped.extend(from_source(source, facts, &mut cache, budget, &mut own)?);
     }
     for variable in container.env.iter().flatten() {
-        if let Some(value) = value_of(variable, container, facts, &own, &services)? {
-            own.insert(variable.name.clone(), value);
-        }
+        let value = if let Some(source) = &variable.value_from {
+            let Some(value) = from_reference(source, container, facts, &mut cache)? else { continue };
+            budget.charge(value.len())?;
+            value
+        } else {
+            let text = variable.value.as_deref().unwrap_or_default();
+            expand(text, |name| own.get(name).or_else(|| services.get(name)).map(String::as_str), budget)?
+        };
+        budget.charge(VARIABLE_BYTES + variable.name.len())?;
+        own.insert(variable.name.clone(), value);
     }
     let mut all = services;
     all.extend(own);
@@ -69,51 +100,51 @@ pub fn refers_to(pod: &Pod, key: &ObjectKey) -> bool {
 }
 
 /// Expands `$(VAR)` in each of `words`; `$$` is a dollar sign, and what is not known stays as it is written.
-pub fn expand_all(words: &[String], env: &[(String, String)]) -> Vec<String> {
+///
+/// # Errors
+/// If the result exceeds the budget.
+pub fn expand_all(words: &[String], env: &[(String, String)], budget: &mut EnvBudget) -> Result<Vec<String>, String> {
     let env: BTreeMap<&str, &str> = env.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect_tree();
-    words.iter().map(|word| expand(word, |name| env.get(name).map(|value| (*value).to_owned()))).collect()
+    words.iter().map(|word| expand(word, |name| env.get(name).copied(), budget)).collect()
 }
 
 /// Expands `$(VAR)` in `text`.
-pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
+///
+/// # Errors
+/// If the result exceeds the budget.
+pub fn expand<'v>(
+    text: &str,
+    lookup: impl Fn(&str) -> Option<&'v str>,
+    budget: &mut EnvBudget,
+) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
+    let mut push = |part: &str| budget.charge(part.len()).map(|()| out.push_str(part));
+    // Searching the text after the last `)` for each `$(` in it would be quadratic.
+    let tail_bytes = text.rsplit_once(')').map_or(text, |(_, tail)| tail).len();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
-        out.push_str(before);
-        if let Some(after) = after.strip_prefix('$') {
-            out.push('$');
-            rest = after;
-        } else if let Some((name, after)) = after.strip_prefix('(').and_then(|after| after.split_once(')')) {
-            out.push_str(&lookup(name).unwrap_or_else(|| format!("$({name})")));
+        push(before)?;
+        let reference = after.strip_prefix('(').filter(|after| after.len() > tail_bytes);
+        if let Some((name, after)) = reference.and_then(|after| after.split_once(')')) {
+            match lookup(name) {
+                Some(value) => push(value)?,
+                None => push(&format!("$({name})"))?,
+            }
             rest = after;
         } else {
-            out.push('$');
-            rest = after;
+            push("$")?;
+            rest = after.strip_prefix('$').unwrap_or(after);
         }
     }
-    out.push_str(rest);
-    out
-}
-
-fn value_of(
-    variable: &EnvVar,
-    container: &Container,
-    facts: &SpecInputs<'_>,
-    own: &BTreeMap<String, String>,
-    services: &BTreeMap<String, String>,
-) -> Result<Option<String>, String> {
-    if let Some(source) = &variable.value_from {
-        from_reference(source, container, facts)
-    } else {
-        let text = variable.value.as_deref().unwrap_or_default();
-        Ok(Some(expand(text, |name| own.get(name).or_else(|| services.get(name)).cloned())))
-    }
+    push(rest)?;
+    Ok(out)
 }
 
 fn from_reference(
     source: &EnvVarSource,
     container: &Container,
     facts: &SpecInputs<'_>,
+    cache: &mut SourceCache,
 ) -> Result<Option<String>, String> {
     let namespace = facts.namespace();
     if let Some(field) = &source.field_ref {
@@ -122,29 +153,17 @@ fn from_reference(
     if let Some(resource) = &source.resource_field_ref {
         return facts.resource(resource, Some(container)).map(Some);
     }
-    if let Some(wanted) = &source.config_map_key_ref {
-        let optional = wanted.optional == Some(true);
-        let Some(map) = facts.sources.config_map(namespace, &wanted.name)? else {
-            return absent(optional, format!("configmap {:?} not found", wanted.name));
-        };
-        let value = map.data.and_then(|data| data.get(&wanted.key).cloned());
-        let missing = || format!("couldn't find key {} in ConfigMap {namespace}/{}", wanted.key, wanted.name);
-        return value.map_or_else(|| absent(optional, missing()), |value| Ok(Some(value)));
+    let (kind, noun, name, key, optional) = match (&source.config_map_key_ref, &source.secret_key_ref) {
+        (Some(map), _) => (SourceKind::ConfigMapText, "ConfigMap", &map.name, &map.key, map.optional),
+        (_, Some(secret)) => (SourceKind::Secret, "Secret", &secret.name, &secret.key, secret.optional),
+        _ => return Err("the source of the variable is not supported".to_owned()),
+    };
+    let optional = optional == Some(true);
+    match cache.get(kind, name, optional, facts)?.and_then(|data| data.get(key)) {
+        Some(value) => Ok(Some(text(value))),
+        None if optional => Ok(None),
+        None => Err(format!("couldn't find key {key} in {noun} {namespace}/{name}")),
     }
-    if let Some(wanted) = &source.secret_key_ref {
-        let optional = wanted.optional == Some(true);
-        let Some(secret) = facts.sources.secret(namespace, &wanted.name)? else {
-            return absent(optional, format!("secret {:?} not found", wanted.name));
-        };
-        let value = secret.data.and_then(|data| data.get(&wanted.key).cloned());
-        let missing = || format!("couldn't find key {} in Secret {namespace}/{}", wanted.key, wanted.name);
-        return value.map_or_else(|| absent(optional, missing()), |value| Ok(Some(text(&value.0))));
-    }
-    Err("the source of the variable is not supported".to_owned())
-}
-
-fn absent(optional: bool, message: String) -> Result<Option<String>, String> {
-    if optional { Ok(None) } else { Err(message) }
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -153,39 +172,35 @@ fn text(bytes: &[u8]) -> String {
 
 /// Answers what to tell the pod's owner of keys that were left out.
 fn from_source(
-    source: &k8s_openapi::api::core::v1::EnvFromSource,
+    source: &EnvFromSource,
     facts: &SpecInputs<'_>,
+    cache: &mut SourceCache,
+    budget: &mut EnvBudget,
     out: &mut BTreeMap<String, String>,
 ) -> Result<Vec<String>, String> {
     let prefix = source.prefix.as_deref().unwrap_or_default();
     let namespace = facts.namespace();
     let mut skipped = Vec::new();
-    let mut take = |kind: &str, name: &str, data: BTreeMap<String, String>| {
-        let named = data.into_iter().map(|(key, value)| (format!("{prefix}{key}"), value));
-        let (good, bad): (Vec<_>, Vec<_>) = named.partition(|(name, _)| is_name(name));
-        out.extend(good);
-        if !bad.is_empty() {
-            let keys: Vec<String> = bad.into_iter().map(|(key, _)| key).collect();
+    let map = source.config_map_ref.iter().map(|map| (SourceKind::ConfigMapText, "configMap", &map.name, map.optional));
+    let secret = source.secret_ref.iter().map(|secret| (SourceKind::Secret, "secret", &secret.name, secret.optional));
+    for (kind, noun, name, optional) in map.chain(secret) {
+        let mut keys = Vec::new();
+        for (key, value) in cache.get(kind, name, optional == Some(true), facts)?.into_iter().flatten() {
+            let key = format!("{prefix}{key}");
+            let value = text(value);
+            budget.charge(VARIABLE_BYTES + key.len() + value.len())?;
+            if is_name(&key) {
+                out.insert(key, value);
+            } else {
+                keys.push(key);
+            }
+        }
+        if !keys.is_empty() {
             skipped.push(format!(
-                "Keys [{}] from the EnvFrom {kind} {namespace}/{name} were skipped since they are considered invalid \
+                "Keys [{}] from the EnvFrom {noun} {namespace}/{name} were skipped since they are considered invalid \
                  environment variable names.",
                 keys.join(", ")
             ));
-        }
-    };
-    if let Some(wanted) = &source.config_map_ref {
-        match facts.sources.config_map(namespace, &wanted.name)? {
-            Some(map) => take("configMap", &wanted.name, map.data.unwrap_or_default()),
-            None => drop(absent(wanted.optional == Some(true), format!("configmap {:?} not found", wanted.name))?),
-        }
-    }
-    if let Some(wanted) = &source.secret_ref {
-        match facts.sources.secret(namespace, &wanted.name)? {
-            Some(secret) => {
-                let data = secret.data.unwrap_or_default();
-                take("secret", &wanted.name, data.into_iter().map(|(key, value)| (key, text(&value.0))).collect_tree());
-            }
-            None => drop(absent(wanted.optional == Some(true), format!("secret {:?} not found", wanted.name))?),
         }
     }
     Ok(skipped)
@@ -280,7 +295,7 @@ mod tests {
         let pod: Pod = serde_json::from_value(pod).unwrap();
         let facts =
             SpecInputs { pod: &pod, node_ips: &[], pod_ips: &[], allocatable: Default::default(), sources: &Map };
-        let found = of(&pod.spec.as_ref().unwrap().containers[0], &facts).unwrap();
+        let found = of(&pod.spec.as_ref().unwrap().containers[0], &facts, &mut EnvBudget::default()).unwrap();
         assert_eq!(found.variables, [("P_GOOD.one".to_owned(), "1".to_owned())]);
         assert_eq!(found.skipped.len(), 1, "{found:?}");
         assert!(

@@ -1,12 +1,13 @@
 //! The content of volumes that are made from objects: config maps, secrets, the downward API, and several at once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume, VolumeMount, VolumeProjection};
 
 use super::containers;
 use super::fields::SpecInputs;
+use super::source_cache::{SourceCache, SourceKind};
 use shoal_model::{CollectTree as _, ObjectKey};
 pub use shoal_node::volume::{File, Files};
 
@@ -14,6 +15,27 @@ pub use shoal_node::volume::{File, Files};
 const DEFAULT_MODE: i32 = 0o644;
 /// Seconds that a token lives where its source says nothing.
 pub const TOKEN_SECONDS: i64 = 3600;
+/// Limit for the files of one volume, beyond one copy of each of its ConfigMaps and Secrets.
+const MAX_EXTRA_BYTES: usize = 64 << 20;
+/// Counted for each file in addition to its path and content.
+const FILE_BYTES: usize = 64;
+
+/// The files of a volume that is being built.
+struct Payload {
+    files: Files,
+    remaining_bytes: usize,
+}
+
+impl Payload {
+    fn insert(&mut self, path: &str, file: File) -> Result<(), String> {
+        self.remaining_bytes = self.remaining_bytes.checked_sub(cost_bytes(path, &file.bytes)).ok_or_else(|| {
+            let limit = MAX_EXTRA_BYTES >> 20;
+            format!("the volume's files exceed the limit of {limit} MiB beyond the size of its ConfigMaps and Secrets")
+        })?;
+        self.files.insert(path.to_owned(), file);
+        Ok(())
+    }
+}
 
 /// Whether `volume` may be made from the object at `key`, which is cluster-scoped or in its pod's namespace.
 pub fn refers_to(volume: &Volume, key: &ObjectKey) -> bool {
@@ -63,9 +85,15 @@ pub fn mount_points(pod: &Pod, name: &str) -> BTreeSet<String> {
     for slot in containers::slots(pod) {
         let mounts = slot.container.volume_mounts.as_deref().unwrap_or_default();
         let path = |mount: &VolumeMount| PathBuf::from(&mount.mount_path);
-        for own in mounts.iter().filter(|mount| mount.name == name).map(path) {
+        let roots: BTreeSet<PathBuf> = mounts.iter().filter(|mount| mount.name == name).map(path).collect_tree();
+        let Some((first, last)) = roots.first().zip(roots.last()) else { continue };
+        // Paths are ordered by component, so the paths inside a directory follow it without a gap.
+        let may_be_inside = |other: &PathBuf| other > first && (other < last || other.starts_with(last));
+        let sorted: BTreeSet<PathBuf> = mounts.iter().map(path).filter(may_be_inside).collect_tree();
+        for own in &roots {
+            let following = sorted.range(own.clone()..);
             let inside: BTreeSet<PathBuf> =
-                mounts.iter().filter_map(|mount| Some(path(mount).strip_prefix(&own).ok()?.to_owned())).collect_tree();
+                following.map_while(|other| Some(other.strip_prefix(own).ok()?.to_owned())).collect_tree();
             let outermost = |point: &&PathBuf| {
                 let mut above = point.ancestors().skip(1).filter(|above| !above.as_os_str().is_empty());
                 !point.as_os_str().is_empty() && !above.any(|above| inside.contains(above))
@@ -81,36 +109,38 @@ pub fn mount_points(pod: &Pod, name: &str) -> BTreeSet<String> {
 /// # Errors
 /// Why it cannot be made yet.
 pub fn of(volume: &Volume, facts: &SpecInputs<'_>) -> Result<Option<Files>, String> {
-    let mut out = Files::new();
+    let mut out = Payload { files: Files::new(), remaining_bytes: MAX_EXTRA_BYTES };
+    let mut cache = SourceCache::default();
     if let Some(source) = &volume.config_map {
-        let optional = source.optional == Some(true);
-        config_map(&source.name, source.items.as_deref(), optional, source.default_mode, facts, &mut out)?;
+        let object = (SourceKind::ConfigMap, source.name.as_str());
+        select(object, source.items.as_deref(), source.optional, source.default_mode, facts, &mut cache, &mut out)?;
     } else if let Some(source) = &volume.secret {
-        let name = source.secret_name.as_deref().unwrap_or_default();
-        secret(name, source.items.as_deref(), source.optional == Some(true), source.default_mode, facts, &mut out)?;
+        let object = (SourceKind::Secret, source.secret_name.as_deref().unwrap_or_default());
+        select(object, source.items.as_deref(), source.optional, source.default_mode, facts, &mut cache, &mut out)?;
     } else if let Some(source) = &volume.downward_api {
         downward(source.items.as_deref(), source.default_mode, facts, &mut out)?;
     } else if let Some(source) = &volume.projected {
         for projection in source.sources.iter().flatten() {
-            project(projection, source.default_mode, facts, &mut out)?;
+            project(projection, source.default_mode, facts, &mut cache, &mut out)?;
         }
     } else {
         return Ok(None);
     }
-    Ok(Some(out))
+    Ok(Some(out.files))
 }
 
 fn project(
     source: &VolumeProjection,
     mode: Option<i32>,
     facts: &SpecInputs<'_>,
-    out: &mut Files,
+    cache: &mut SourceCache,
+    out: &mut Payload,
 ) -> Result<(), String> {
     if let Some(map) = &source.config_map {
-        return config_map(&map.name, map.items.as_deref(), map.optional == Some(true), mode, facts, out);
+        return select((SourceKind::ConfigMap, &map.name), map.items.as_deref(), map.optional, mode, facts, cache, out);
     }
     if let Some(one) = &source.secret {
-        return secret(&one.name, one.items.as_deref(), one.optional == Some(true), mode, facts, out);
+        return select((SourceKind::Secret, &one.name), one.items.as_deref(), one.optional, mode, facts, cache, out);
     }
     if let Some(api) = &source.downward_api {
         return downward(api.items.as_deref(), mode, facts, out);
@@ -118,7 +148,7 @@ fn project(
     if let Some(token) = &source.service_account_token {
         let seconds = token.expiration_seconds.unwrap_or(TOKEN_SECONDS);
         let text = facts.sources.token(token.audience.as_deref().unwrap_or_default(), seconds)?;
-        out.insert(token.path.clone(), token_file(facts.pod, text, mode));
+        out.insert(&token.path, token_file(facts.pod, text, mode))?;
     }
     // The agent adds the files of `clusterTrustBundle` and `podCertificate` sources.
     Ok(())
@@ -136,51 +166,27 @@ pub fn token_file(pod: &Pod, token: String, mode: Option<i32>) -> File {
     File { owner, ..file(token.into_bytes(), is_private.then_some(0o600), mode) }
 }
 
-fn config_map(
-    name: &str,
-    items: Option<&[KeyToPath]>,
-    optional: bool,
-    mode: Option<i32>,
-    facts: &SpecInputs<'_>,
-    out: &mut Files,
-) -> Result<(), String> {
-    let Some(map) = facts.sources.config_map(facts.namespace(), name)? else {
-        return if optional { Ok(()) } else { Err(format!("configmap {name:?} not found")) };
-    };
-    let text = map.data.into_iter().flatten().map(|(key, value)| (key, value.into_bytes()));
-    let binary = map.binary_data.into_iter().flatten().map(|(key, value)| (key, value.0));
-    select(&text.chain(binary).collect_tree(), items, optional, mode, out)
-}
-
-fn secret(
-    name: &str,
-    items: Option<&[KeyToPath]>,
-    optional: bool,
-    mode: Option<i32>,
-    facts: &SpecInputs<'_>,
-    out: &mut Files,
-) -> Result<(), String> {
-    let Some(secret) = facts.sources.secret(facts.namespace(), name)? else {
-        return if optional { Ok(()) } else { Err(format!("secret {name:?} not found")) };
-    };
-    let data = secret.data.into_iter().flatten().map(|(key, value)| (key, value.0));
-    select(&data.collect_tree(), items, optional, mode, out)
-}
-
 fn select(
-    data: &BTreeMap<String, Vec<u8>>,
+    (kind, name): (SourceKind, &str),
     items: Option<&[KeyToPath]>,
-    optional: bool,
+    optional: Option<bool>,
     mode: Option<i32>,
-    out: &mut Files,
+    facts: &SpecInputs<'_>,
+    cache: &mut SourceCache,
+    out: &mut Payload,
 ) -> Result<(), String> {
+    let optional = optional == Some(true);
+    let is_first_use = !cache.contains(kind, name);
+    let Some(data) = cache.get(kind, name, optional, facts)? else { return Ok(()) };
+    if is_first_use {
+        out.remaining_bytes += data.iter().map(|(key, bytes)| cost_bytes(key, bytes)).sum::<usize>();
+    }
     let Some(items) = items else {
-        out.extend(data.iter().map(|(key, bytes)| (key.clone(), file(bytes.clone(), None, mode))));
-        return Ok(());
+        return data.iter().try_for_each(|(key, bytes)| out.insert(key, file(bytes.clone(), None, mode)));
     };
     for item in items {
         match data.get(&item.key) {
-            Some(bytes) => drop(out.insert(item.path.clone(), file(bytes.clone(), item.mode, mode))),
+            Some(bytes) => out.insert(&item.path, file(bytes.clone(), item.mode, mode))?,
             None if optional => {}
             None => return Err(format!("references non-existent key: {}", item.key)),
         }
@@ -192,7 +198,7 @@ fn downward(
     items: Option<&[DownwardAPIVolumeFile]>,
     mode: Option<i32>,
     facts: &SpecInputs<'_>,
-    out: &mut Files,
+    out: &mut Payload,
 ) -> Result<(), String> {
     for item in items.unwrap_or_default() {
         let text = match (&item.field_ref, &item.resource_field_ref) {
@@ -200,9 +206,13 @@ fn downward(
             (_, Some(resource)) => facts.resource(resource, None)?,
             _ => String::new(),
         };
-        out.insert(item.path.clone(), file(text.into_bytes(), item.mode, mode));
+        out.insert(&item.path, file(text.into_bytes(), item.mode, mode))?;
     }
     Ok(())
+}
+
+fn cost_bytes(path: &str, content: &[u8]) -> usize {
+    FILE_BYTES + path.len() + content.len()
 }
 
 fn file(bytes: Vec<u8>, own: Option<i32>, default: Option<i32>) -> File {

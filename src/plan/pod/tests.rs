@@ -1,5 +1,6 @@
 //! Lives of pods as scripts: what happens to a pod, and the whole trace of actions, events and status that must follow.
 
+mod amplification;
 mod dynamic_resources;
 mod life;
 mod stop_signal;

@@ -50,7 +50,7 @@ pub async fn to_container(devices: &Arc<NodeDevices>, pod: &Pod, spec: &mut Cont
                 let grant = obtain(devices, request).await;
                 let grant = grant.map_err(|error| format!("failed to allocate {resource}: {error}"))?;
                 create_mount_sources(devices, &grant).await?;
-                add_grant(devices, grant, slot.container, spec);
+                add_grant(devices, grant, slot.container, spec)?;
             }
         }
     }
@@ -154,11 +154,17 @@ async fn create_mount_sources(devices: &NodeDevices, grant: &DeviceGrant) -> Res
 
 /// As in the kubelet, the container's own variables and mounts override the plugin's, and its command can refer to the
 /// plugin's variables.
-fn add_grant(devices: &NodeDevices, mut grant: DeviceGrant, container: &Container, spec: &mut ContainerSpec) {
+fn add_grant(
+    devices: &NodeDevices,
+    mut grant: DeviceGrant,
+    container: &Container,
+    spec: &mut ContainerSpec,
+) -> Result<(), String> {
     grant.env.retain(|name, _| spec.env.iter().all(|(own, _)| own != name));
     spec.env.splice(..0, grant.env);
-    spec.command = env::expand_all(container.command.as_deref().unwrap_or_default(), &spec.env);
-    spec.args = env::expand_all(container.args.as_deref().unwrap_or_default(), &spec.env);
+    let mut budget = env::EnvBudget::default();
+    spec.command = env::expand_all(container.command.as_deref().unwrap_or_default(), &spec.env, &mut budget)?;
+    spec.args = env::expand_all(container.args.as_deref().unwrap_or_default(), &spec.env, &mut budget)?;
     for mount in grant.mounts {
         let destination = Path::new("/").join(mount.container_path);
         if spec.mounts.iter().all(|own| own.destination != destination) {
@@ -182,4 +188,5 @@ fn add_grant(devices: &NodeDevices, mut grant: DeviceGrant, container: &Containe
     }
     spec.devices.annotations.extend(grant.annotations);
     spec.devices.cdi_names.extend(grant.cdi_names);
+    Ok(())
 }

@@ -34,7 +34,7 @@ pub fn termination_file(container: &str, attempt: u32) -> String {
     format!("{container}.{attempt}.termination")
 }
 
-/// The mounts of one incarnation, outermost first, and the block devices among them.
+/// The mounts of one incarnation, outermost first, and the block devices among them. `env` is sorted by name.
 ///
 /// # Errors
 /// Where one of them is not there.
@@ -43,13 +43,14 @@ pub async fn of(
     slot: &ContainerSlot<'_>,
     attempt: u32,
     env: &[(String, String)],
+    budget: &mut env::EnvBudget,
 ) -> Result<(Vec<Mount>, Vec<BlockDevice>), Error> {
     let place = |name: &str| site.volumes.get(name);
     let mut out = Vec::new();
     for (nth, mount) in slot.container.volume_mounts.iter().flatten().enumerate() {
         let place = place(&mount.name).ok_or_else(|| Error::Config(format!("volume {:?} not found", mount.name)))?;
         let part = format!("{}.{}.{nth}", mount.name, slot.container.name);
-        out.push(volume_mount(site, mount, place, part, env).await?);
+        out.push(volume_mount(site, mount, place, part, env, budget).await?);
     }
     let mut devices = Vec::new();
     for wanted in slot.container.volume_devices.iter().flatten() {
@@ -74,11 +75,15 @@ async fn volume_mount(
     place: &MountedVolume,
     part: String,
     env: &[(String, String)],
+    budget: &mut env::EnvBudget,
 ) -> Result<Mount, Error> {
     let expr = mount.sub_path_expr.as_deref().filter(|expr| !expr.is_empty());
-    let lookup = |name: &str| env.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
+    let lookup = |name: &str| {
+        let position = env.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok()?;
+        env.get(position).map(|(_, value)| value.as_str())
+    };
     let path = match expr {
-        Some(expr) => env::expand(expr, lookup),
+        Some(expr) => env::expand(expr, lookup, budget).map_err(Error::Config)?,
         None => mount.sub_path.clone().unwrap_or_default(),
     };
     // As under a kubelet, `./config` is `config`, and `.` is the whole volume.
