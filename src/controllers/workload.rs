@@ -1,5 +1,6 @@
 //! What the controllers of workloads share: pods from templates, their events, and numbers and times of specs.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,29 @@ const ALPHABET: [char; 27] = [
     'b', 'c', 'd', 'f', 'g', 'h', 'j', 'k', 'l', 'm', 'n', 'p', 'q', 'r', 's', 't', 'v', 'w', 'x', 'z', '2', '4', '5',
     '6', '7', '8', '9',
 ];
+
+/// Limit for the estimated memory of the objects that one plan creates. The next plan creates the rest. It allows
+/// [`write::BURST`] pods with about 300 environment variables each.
+const MAX_BURST_BYTES: usize = 128 << 20;
+/// The size of a B-tree node, which a JSON object allocates for its first field.
+const MAP_BYTES: usize = 640;
+
+/// Counts the memory of a plan that creates objects of different sizes. The last object may exceed the limit, so that
+/// every plan makes progress.
+#[derive(Default)]
+pub(crate) struct BurstBudget {
+    used_bytes: Cell<usize>,
+}
+
+impl BurstBudget {
+    pub fn charge(&self, body: &Value) {
+        self.used_bytes.set(self.used_bytes.get() + memory_bytes(body));
+    }
+
+    pub fn is_spent(&self) -> bool {
+        self.used_bytes.get() >= MAX_BURST_BYTES
+    }
+}
 
 /// A pod with its typed view.
 #[derive(Clone)]
@@ -121,6 +145,11 @@ pub fn create_pod(workload: &Object, mut body: Value, infix: &str, rng: &mut dyn
     ]
 }
 
+/// The number of copies of `body` that one plan may create, from 1 to [`write::BURST`].
+pub fn burst_size(body: &Value) -> usize {
+    MAX_BURST_BYTES.div_ceil(memory_bytes(body)).min(write::BURST)
+}
+
 /// Deletes a pod, with the event that says so.
 pub fn delete_pod(workload: &Object, pod: &Object) -> [Command; 2] {
     [write::delete(pod), write::event(workload, false, "SuccessfulDelete", format!("Deleted pod: {}", pod.key.name))]
@@ -176,4 +205,16 @@ pub fn instant(time: Option<&Time>) -> Option<Timestamp> {
 
 pub fn created(object: &Object) -> Timestamp {
     instant(object.meta.creation_timestamp.as_ref()).unwrap_or_default()
+}
+
+/// Estimates the memory of a value. For many small objects, it is over 30 times the length of their JSON.
+fn memory_bytes(value: &Value) -> usize {
+    let of_field = |(name, value): (&String, &Value)| size_of::<String>() + name.len() + memory_bytes(value);
+    let heap_bytes = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(memory_bytes).sum::<usize>(),
+        Value::Object(fields) => MAP_BYTES + fields.iter().map(of_field).sum::<usize>(),
+        _ => 0,
+    };
+    size_of::<Value>() + heap_bytes
 }

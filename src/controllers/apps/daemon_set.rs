@@ -76,7 +76,7 @@ impl Controller for DaemonSets {
             plan.commands.extend(workload::delete_pod(set, &daemon.seen.object));
         }
         daemons.clear_ended(&slots, &mut plan);
-        for node in changes.create.into_iter().take(write::BURST) {
+        for node in changes.create.into_iter().take(workload::burst_size(&revisions.newest.template)) {
             plan.commands.extend(daemons.create(node, rng)?);
         }
         plan.commands.extend(revisions.trim(spec.revision_history_limit, &claim.owned, ""));

@@ -166,7 +166,8 @@ fn correct(
 
 fn create(set: &Set, missing: usize, rng: &mut dyn RngCore) -> Result<Vec<Command>, DecodeError> {
     let body = workload::pod_body(&set.object, &workload::template(&set.object)?);
-    Ok((0..missing).flat_map(|_| workload::create_pod(&set.object, body.clone(), "-", rng)).collect())
+    let count = missing.min(workload::burst_size(&body));
+    Ok((0..count).flat_map(|_| workload::create_pod(&set.object, body.clone(), "-", rng)).collect())
 }
 
 fn refused(

@@ -15,7 +15,7 @@ use serde_json::Value;
 use self::claims::VolumeClaims;
 use super::history::{Revisions, TemplateRevision};
 use super::start_order;
-use crate::workload::{self, SeenPod};
+use crate::workload::{self, BurstBudget, SeenPod};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -83,8 +83,9 @@ impl Controller for StatefulSets {
         }
         let seen = view.status.clone().unwrap_or_default();
         let current = revisions.or_newest(seen.current_revision.as_deref());
-        let claims = VolumeClaims { set, spec, snapshot };
-        let members = Members { set, spec, snapshot, now, pods, claims, current, newest: &revisions.newest };
+        let budget = &BurstBudget::default();
+        let claims = VolumeClaims { set, spec, snapshot, budget };
+        let members = Members { set, spec, snapshot, now, pods, claims, budget, current, newest: &revisions.newest };
         let status = members.status(&seen, &mut plan);
         if status != seen {
             plan.commands.push(write::status(set, &status, &[])?);
@@ -106,6 +107,7 @@ struct Members<'a> {
     now: Timestamp,
     pods: BTreeMap<usize, SeenPod>,
     claims: VolumeClaims<'a>,
+    budget: &'a BurstBudget,
     /// The revision that was last rolled out completely.
     current: &'a TemplateRevision,
     newest: &'a TemplateRevision,
@@ -169,7 +171,7 @@ impl Members<'_> {
                     missing += 1;
                 }
             }
-            if self.is_ordered() || missing == write::BURST {
+            if self.is_ordered() || missing == write::BURST || self.budget.is_spent() {
                 return Ok(false);
             }
         }
@@ -250,7 +252,9 @@ impl Members<'_> {
             plan.commands.push(write::event(self.set, true, "FailedCreate", message));
             return Ok(());
         }
-        self.claims.provide(&name, plan)?;
+        if !self.claims.provide(&name, plan)? {
+            return Ok(());
+        }
         let revision = if self.partition().is_some_and(|first| ordinal < first) { self.current } else { self.newest };
         let mut body = revision.pod_body(self.set);
         label(&mut body, &name, ordinal);
@@ -261,6 +265,7 @@ impl Members<'_> {
             write::set_at(&mut body, &["spec", "subdomain"], service);
         }
         self.claims.mount(&name, &mut body);
+        self.budget.charge(&body);
         let message = format!("Create Pod {name} in StatefulSet {} successful", set.name);
         plan.commands.extend([
             write::create(self.set, id::PODS, body),

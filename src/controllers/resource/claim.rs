@@ -1,19 +1,22 @@
 //! Generates the ResourceClaims of pods from their templates, and releases claims that no pod uses any more.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use super::index::DeviceIndex;
+use crate::workload::BurstBudget;
 use shoal_kube::json::{at, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::id::name_suffix;
-use shoal_model::{ObjectKey, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::dra::claims::{self, ClaimSource};
 use shoal_plan::dra::{FINALIZER, POD_CLAIM_ANNOTATION};
-use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, owner, write};
+use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, owner, select, write};
 
 const CREATION_FAILED: &str = "FailedResourceClaimCreation";
 /// The longest prefix of a generated name, as in Kubernetes. With its suffix, the name has at most 63 characters.
@@ -106,25 +109,30 @@ fn generate(
     snapshot: &Snapshot,
     rng: &mut dyn RngCore,
 ) -> Result<Vec<Command>, DecodeError> {
-    let known = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.as_deref()).unwrap_or_default();
-    let mut statuses = known.to_vec();
-    let mut commands = Vec::new();
-    for entry in claims::entries(pod).iter().filter(|entry| is_missing(object, pod, entry, snapshot)) {
-        let is_for_entry = |claim: &Object| {
-            let annotations = claim.meta.annotations.as_ref();
-            claim.key.is(id::RESOURCE_CLAIMS)
-                && claim.key.namespace == object.key.namespace
-                && annotations.and_then(|all| all.get(POD_CLAIM_ANNOTATION)) == Some(&entry.name)
-                && claims::check_owner(object, claim).is_ok()
-        };
-        if let Some(claim) = snapshot.owned_by(object.uid()).find(|claim| is_for_entry(claim)) {
-            let resource_claim_name = Some(claim.key.name.to_string());
-            statuses.retain(|status| status.name != entry.name);
-            statuses.push(PodResourceClaimStatus { name: entry.name.clone(), resource_claim_name });
-        } else {
-            commands.push(create(object, entry, snapshot, rng)?);
+    let mut owned: BTreeMap<&str, &str> = BTreeMap::new();
+    for claim in snapshot.owned_by(object.uid()).filter(|claim| claim.key.is(id::RESOURCE_CLAIMS)) {
+        if claim.key.namespace == object.key.namespace
+            && claims::check_owner(object, claim).is_ok()
+            && let Some(entry) = select::annotation(claim, POD_CLAIM_ANNOTATION)
+        {
+            owned.entry(entry).or_insert(&*claim.key.name);
         }
     }
+    let budget = BurstBudget::default();
+    let mut found = Vec::new();
+    let mut commands = Vec::new();
+    for (entry, _) in claims::resolve(pod, |_| true).filter(|(_, source)| is_missing(object, *source, snapshot)) {
+        if let Some(claim) = owned.get(entry.name.as_str()).copied() {
+            let resource_claim_name = Some(claim.to_owned());
+            found.push(PodResourceClaimStatus { name: entry.name.clone(), resource_claim_name });
+        } else if !budget.is_spent() {
+            commands.push(create(object, entry, snapshot, &budget, rng)?);
+        }
+    }
+    let known = claims::statuses(pod);
+    let replaced: BTreeSet<&str> = found.iter().map(|status| status.name.as_str()).collect_tree();
+    let kept = known.iter().filter(|status| !replaced.contains(status.name.as_str()));
+    let statuses: Vec<PodResourceClaimStatus> = kept.chain(&found).cloned().collect();
     if statuses != known {
         // First, so that a claim that the API rejects does not hold up the others.
         commands.insert(0, write::status_fields(object, json!({ "resourceClaimStatuses": statuses })));
@@ -133,8 +141,8 @@ fn generate(
 }
 
 /// Whether an entry needs a new claim. A claim that is deleted before its pod is scheduled is generated again.
-fn is_missing(object: &Object, pod: &Pod, entry: &PodResourceClaim, snapshot: &Snapshot) -> bool {
-    match claims::source(pod, entry) {
+fn is_missing(object: &Object, source: ClaimSource<'_>, snapshot: &Snapshot) -> bool {
+    match source {
         ClaimSource::Pending => true,
         ClaimSource::Generated(name) if object.pod_node().is_none() => {
             let claim = snapshot.get(&claims::key(&object.key.namespace, name));
@@ -149,6 +157,7 @@ fn create(
     pod: &Object,
     entry: &PodResourceClaim,
     snapshot: &Snapshot,
+    budget: &BurstBudget,
     rng: &mut dyn RngCore,
 ) -> Result<Command, DecodeError> {
     let name = entry.resource_claim_template_name.as_deref().unwrap_or_default();
@@ -157,6 +166,8 @@ fn create(
         return Ok(write::event(pod, true, CREATION_FAILED, message));
     };
     let template = template.value()?;
+    // The whole template counts, because it is decoded for each claim.
+    budget.charge(&template);
     let prefix = name_prefix(&pod.key.name, &entry.name);
     let mut body = json!({
         "apiVersion": "resource.k8s.io/v1",

@@ -1,11 +1,13 @@
 //! The ResourceClaims of a pod, and their allocations and reservations.
 
-use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim, ResourceClaimConsumerReference};
 
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// The ResourceClaim that an entry of `spec.resourceClaims` refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,16 +37,28 @@ pub fn entries(pod: &Pod) -> &[PodResourceClaim] {
     pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_deref()).unwrap_or_default()
 }
 
-/// Resolves an entry of `spec.resourceClaims`.
-pub fn source<'a>(pod: &'a Pod, entry: &'a PodResourceClaim) -> ClaimSource<'a> {
-    if let Some(name) = &entry.resource_claim_name {
-        return ClaimSource::Named(name);
-    }
-    let mut statuses = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
-    match statuses.find(|status| status.name == entry.name) {
-        Some(status) => status.resource_claim_name.as_deref().map_or(ClaimSource::Unneeded, ClaimSource::Generated),
-        None => ClaimSource::Pending,
-    }
+/// The entries of `status.resourceClaimStatuses`.
+pub fn statuses(pod: &Pod) -> &[PodResourceClaimStatus] {
+    pod.status.as_ref().and_then(|status| status.resource_claim_statuses.as_deref()).unwrap_or_default()
+}
+
+/// Resolves the entries of `spec.resourceClaims` whose names are wanted, in their order.
+pub fn resolve(
+    pod: &Pod,
+    is_wanted: impl Fn(&str) -> bool,
+) -> impl Iterator<Item = (&PodResourceClaim, ClaimSource<'_>)> {
+    // In reverse, so that the first status of a name counts.
+    let wanted = statuses(pod).iter().rev().filter(|status| is_wanted(&status.name));
+    let generated: BTreeMap<&str, Option<&str>> =
+        wanted.map(|status| (status.name.as_str(), status.resource_claim_name.as_deref())).collect_tree();
+    entries(pod).iter().filter(move |entry| is_wanted(&entry.name)).map(move |entry| {
+        let source = match (entry.resource_claim_name.as_deref(), generated.get(entry.name.as_str()).copied()) {
+            (Some(name), _) => ClaimSource::Named(name),
+            (None, Some(name)) => name.map_or(ClaimSource::Unneeded, ClaimSource::Generated),
+            (None, None) => ClaimSource::Pending,
+        };
+        (entry, source)
+    })
 }
 
 /// The name of the ResourceClaim that the scheduler generated for the pod's extended resources.
@@ -54,7 +68,7 @@ pub fn extended_claim(pod: &Pod) -> Option<&str> {
 
 /// The sources of all entries of `spec.resourceClaims`, followed by the ResourceClaim for extended resources.
 pub fn sources(pod: &Pod) -> impl Iterator<Item = ClaimSource<'_>> {
-    let listed = entries(pod).iter().map(move |entry| source(pod, entry));
+    let listed = resolve(pod, |_| true).map(|(_, source)| source);
     listed.chain(extended_claim(pod).map(ClaimSource::Generated))
 }
 

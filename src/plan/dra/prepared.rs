@@ -119,9 +119,15 @@ impl PreparedClaims {
             record.ok_or_else(|| format!("ResourceClaim {name} is not prepared for this pod"))
         };
         let mut uses = Vec::new();
-        for used in container.resources.iter().flat_map(|resources| resources.claims.iter().flatten()) {
-            let entry = claims::entries(pod).iter().find(|entry| entry.name == used.name);
-            if let Some(name) = entry.and_then(|entry| claims::source(pod, entry).name()) {
+        let listed = container.resources.as_ref().and_then(|resources| resources.claims.as_deref()).unwrap_or_default();
+        let wanted: BTreeSet<&str> = listed.iter().map(|used| used.name.as_str()).collect_tree();
+        let mut names: BTreeMap<&str, &str> = BTreeMap::new();
+        if !wanted.is_empty() {
+            let sources = claims::resolve(pod, |name| wanted.contains(name));
+            names.extend(sources.filter_map(|(entry, source)| Some((entry.name.as_str(), source.name()?))));
+        }
+        for used in listed {
+            if let Some(name) = names.get(used.name.as_str()).copied() {
                 let request = used.request.as_deref().unwrap_or_default();
                 uses.push(ClaimUse { record: find(name)?, entry: Some(used.name.as_str()), request });
             }

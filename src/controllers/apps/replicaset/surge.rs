@@ -118,8 +118,12 @@ impl<'a> Surge<'a> {
     /// Creates the replacements that are missing, at most `limit`.
     pub(super) fn create(&self, set: &Set, limit: usize, rng: &mut dyn RngCore) -> Result<Vec<Command>, DecodeError> {
         let mut commands = Vec::new();
-        for old in self.unreplaced().take(limit) {
-            let mut body = workload::pod_body(&set.object, &workload::template(&set.object)?);
+        if self.unreplaced().next().is_none() {
+            return Ok(commands);
+        }
+        let body = workload::pod_body(&set.object, &workload::template(&set.object)?);
+        for old in self.unreplaced().take(limit.min(workload::burst_size(&body))) {
+            let mut body = body.clone();
             write::set_at(&mut body, &["metadata", "annotations", REPLACES], name(old));
             commands.extend(workload::create_pod(&set.object, body, "-", rng));
         }

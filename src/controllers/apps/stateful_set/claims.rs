@@ -1,15 +1,17 @@
 //! Claims of a StatefulSet's pods. The retention policy is expressed as owners; the garbage collector deletes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::{Value, json};
 
+use crate::workload::BurstBudget;
 use shoal_kube::json::{list, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::owner;
 use shoal_plan::{Plan, Snapshot, write};
 
@@ -18,6 +20,7 @@ pub(super) struct VolumeClaims<'a> {
     pub set: &'a Object,
     pub spec: &'a StatefulSetSpec,
     pub snapshot: &'a Snapshot,
+    pub budget: &'a BurstBudget,
 }
 
 impl VolumeClaims<'_> {
@@ -30,10 +33,14 @@ impl VolumeClaims<'_> {
         Some(format!("pvc {} is being deleted", going.key.name))
     }
 
-    /// Creates the pod's missing claims.
-    pub(super) fn provide(&self, pod: &str, plan: &mut Plan) -> Result<(), DecodeError> {
+    /// Creates the pod's missing claims. Returns `false` if the budget leaves some of them to the next plan.
+    pub(super) fn provide(&self, pod: &str, plan: &mut Plan) -> Result<bool, DecodeError> {
         for (template, name) in self.named(pod).into_iter().filter(|(_, name)| self.get(name).is_none()) {
-            let mut claim = PersistentVolumeClaim { status: None, ..template.clone() };
+            if self.budget.is_spent() {
+                return Ok(false);
+            }
+            let metadata = template.metadata.clone();
+            let mut claim = PersistentVolumeClaim { metadata, spec: template.spec.clone(), status: None };
             claim.metadata.name = Some(name.clone());
             claim.metadata.namespace = None;
             claim
@@ -45,20 +52,20 @@ impl VolumeClaims<'_> {
             if let Some(owner) = self.owner(None) {
                 write::set_at(&mut body, &["metadata", "ownerReferences"], vec![owner::reference(owner)]);
             }
+            self.budget.charge(&body);
             let message = format!("Create Claim {name} Pod {pod} in StatefulSet {} success", self.set.key.name);
             plan.commands.push(write::create(self.set, id::PERSISTENT_VOLUME_CLAIMS, body));
             plan.commands.push(write::event(self.set, false, "SuccessfulCreate", message));
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Gives the pod a volume for each claim, in place of one of that name.
     pub(super) fn mount(&self, pod: &str, body: &mut Value) {
         let volume = |(template, name): (&PersistentVolumeClaim, String)| json!({ "name": template.metadata.name, "persistentVolumeClaim": { "claimName": name } });
         let claimed: Vec<Value> = self.named(pod).into_iter().map(volume).collect();
-        let own = list(body, "/spec/volumes")
-            .iter()
-            .filter(|own| claimed.iter().all(|one| one.get("name") != own.get("name")));
+        let names: BTreeSet<&str> = claimed.iter().map(|one| text(one, "/name")).collect_tree();
+        let own = list(body, "/spec/volumes").iter().filter(|own| !names.contains(text(own, "/name")));
         let all: Vec<Value> = claimed.iter().chain(own).cloned().collect();
         if !all.is_empty() {
             write::set_at(body, &["spec", "volumes"], all);

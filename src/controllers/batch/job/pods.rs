@@ -41,16 +41,19 @@ impl Run<'_> {
         let others = list(&body, "/metadata/finalizers").iter().filter(|name| *name != FINALIZER);
         let finalizers: Value = others.cloned().chain([Value::from(FINALIZER)]).collect();
         write::set_at(&mut body, &["metadata", "finalizers"], finalizers);
+        let mut allowed = missing.min(workload::burst_size(&body));
         let Some(limit) = self.indexes() else {
             self.plan
                 .commands
-                .extend((0..missing).flat_map(|_| workload::create_pod(self.job, body.clone(), "-", rng)));
+                .extend((0..allowed).flat_map(|_| workload::create_pod(self.job, body.clone(), "-", rng)));
             return Ok(());
         };
         let settled = tally.completed_indexes.union(&tally.failed_indexes).with(taken.into_iter().flatten());
         for index in settled.gaps(limit).take(missing) {
             let last = tally.retried.get(&index);
-            if !last.is_some_and(|last| self.plan.waits(backoff(last.attempts(), &last.seen, self.now))) {
+            let waits = last.is_some_and(|last| self.plan.waits(backoff(last.attempts(), &last.seen, self.now)));
+            if !waits && allowed > 0 {
+                allowed -= 1;
                 let body = self.with_index(body.clone(), index, last);
                 self.plan.commands.extend(workload::create_pod(self.job, body, &format!("-{index}-"), rng));
             }

@@ -1,10 +1,13 @@
 //! Stateful sets and daemon sets.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
 use crate::validate::causes::{Causes, FieldLimits, Limit};
 use crate::validate::field::Field;
 use crate::validate::{amounts, claim, meta, pod, selector, syntax};
+use shoal_model::CollectTree as _;
 
 const ALWAYS: Limit = Limit::OneOf(&["Always"]);
 const RETENTION: FieldLimits =
@@ -121,7 +124,9 @@ fn filled(template: &Field, claims: &Field) -> Value {
     let names: Vec<Value> = claims.items().map(|claim| claim.get("metadata").get("name").value().clone()).collect();
     let made = names.iter().map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
     let own = spec.get("volumes").and_then(Value::as_array).into_iter().flatten().cloned();
-    let is_other = |volume: &Value| volume.get("name").is_none_or(|name| !names.contains(name));
+    let claimed: BTreeSet<&str> = names.iter().filter_map(Value::as_str).collect_tree();
+    let is_other =
+        |volume: &Value| volume.get("name").and_then(Value::as_str).is_none_or(|name| !claimed.contains(name));
     let volumes: Vec<Value> = made.chain(own.filter(is_other)).collect();
     put_volumes(spec, volumes);
     filled
