@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::demand::Demand;
 use super::footprint::BASIC;
 use super::node::{NodeInfo, NodeState, PlacedPod};
-use super::plugins::is_taken;
+use super::plugins::is_any_taken;
 use super::spec;
 use crate::workload::pod_status;
 use shoal_kube::object::Object;
@@ -60,7 +60,7 @@ fn is_from_claim(pod: &Object, resource: &str) -> bool {
 fn mismatch(demand: &Demand, node: &NodeState) -> Option<(String, String)> {
     let (reason, why) = if !demand.selects(&node.info) {
         ("NodeAffinity", "match Pod's node affinity/selector")
-    } else if demand.footprint.extras().ports.iter().any(|port| is_taken(port, node)) {
+    } else if is_any_taken(&demand.footprint.extras().ports, node) {
         ("NodePorts", "have free ports for the requested pod ports")
     } else {
         return None;

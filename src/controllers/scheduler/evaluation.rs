@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use rand::{Rng as _, RngCore};
@@ -157,12 +158,20 @@ impl<'s> Evaluation<'s> {
             found.refused.push(("NodeAffinity", unasked));
             reasons.push((("NodeAffinity", "node(s) didn't satisfy plugin(s) [NodeAffinity]"), unasked));
         }
+        // A pod has one reason for each extended resource, so `reasons` can be too long to search.
+        let mut positions: BTreeMap<(&str, &str), usize> = BTreeMap::new();
         let priority = self.inputs.demand.footprint.priority;
         for (at, node) in nodes.among(&self.asked) {
             let first = self.plugins.iter().find_map(|active| Some((active, active.plugin.filter(at, node)?)));
             let Some((active, unfit)) = first else { continue };
             tally(&mut found.refused, active.name);
-            active.plugin.reasons(at, node, &mut |reason| tally(&mut reasons, (active.name, reason)));
+            active.plugin.reasons(at, node, &mut |reason| {
+                let position = *positions.entry((active.name, reason)).or_insert(reasons.len());
+                match reasons.get_mut(position) {
+                    Some((_, count)) => *count += 1,
+                    None => reasons.push(((active.name, reason), 1)),
+                }
+            });
             if unfit.curable && node.pods.iter().any(|pod| pod.footprint.priority < priority) {
                 found.preemptible.push(at);
             } else {

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use super::selection::AffinityTerm;
 use super::spec;
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::{CollectTree as _, Quantity};
+use shoal_model::{CollectTree as _, Quantity, SharedSort as _};
 use shoal_plan::pod::peak::{InitAmount, peak};
 use shoal_plan::pod::resize::accounting::held_by;
 use shoal_plan::pod::resize::state::may_be_resized;
@@ -22,8 +22,8 @@ const ASSUMED: [(&str, u64); 2] = [("cpu", 100), ("memory", 200 << 20)];
 
 pub(super) type ResourceList = BTreeMap<String, WireQuantity>;
 
-/// A host port: protocol, address (empty or `0.0.0.0` for every one), number.
-pub(super) type HostPort = (String, String, i32);
+/// A host port: number, protocol, address (empty for all addresses).
+pub(super) type HostPort = (i32, String, String);
 
 /// Kept with each version of a bound pod. CPU is in millicores, everything else in whole units.
 #[derive(Debug, PartialEq)]
@@ -41,6 +41,7 @@ pub(super) struct Footprint {
 pub(super) struct Extras {
     /// Requests of extended resources and huge pages.
     pub extended: BTreeMap<String, i64>,
+    /// Sorted.
     pub ports: Vec<HostPort>,
     pub terms: Vec<AffinityTerm>,
     /// Names of its claims.
@@ -75,19 +76,16 @@ impl Footprint {
     }
 
     pub fn read(pod: &Object, spec: &PodSpec) -> Self {
-        let stated = containers(spec).filter_map(|container| container.resources.as_ref()).chain(&spec.resources);
-        let lists = stated.flat_map(|stated| [&stated.requests, &stated.limits]).chain([&spec.overhead]).flatten();
-        let names: std::collections::BTreeSet<&String> = lists.flat_map(BTreeMap::keys).collect_tree();
-        let extended = names.into_iter().filter(|name| !BASIC.contains(&name.as_str()));
+        let init = spec.init_containers.as_deref().unwrap_or_default();
         let extras = Extras {
-            extended: extended.map(|name| (name.clone(), request(spec, name, 0))).collect_tree(),
+            extended: extended_requests(spec),
             ports: ports(spec),
             terms: AffinityTerm::all(pod, spec),
             claims: spec.volumes.iter().flatten().filter_map(|volume| claim_name(&pod.key.name, volume)).collect(),
         };
         Self {
-            requests: BASIC.map(|name| request(spec, name, 0)),
-            scored: ASSUMED.map(|(name, assumed)| request(spec, name, assumed)),
+            requests: BASIC.map(|name| request(spec, init, &spec.containers, name, 0)),
+            scored: ASSUMED.map(|(name, assumed)| request(spec, init, &spec.containers, name, assumed)),
             priority: spec.priority.unwrap_or(0),
             extras: (extras != NO_EXTRAS).then(|| Box::new(extras)),
         }
@@ -109,14 +107,42 @@ pub(super) fn amount(list: Option<&ResourceList>, name: &str) -> Option<i64> {
     Some(if name == "cpu" { quantity.millis() } else { quantity.units() }.max(0))
 }
 
+/// Computes each resource only from the containers that name it, so that the work is linear in the size of the pod.
+fn extended_requests(spec: &PodSpec) -> BTreeMap<String, i64> {
+    fn names(stated: &ResourceRequirements) -> impl Iterator<Item = &String> {
+        let is_requested = move |name: &String| stated.requests.as_ref().is_some_and(|list| list.contains_key(name));
+        let only_limited = stated.limits.iter().flat_map(BTreeMap::keys).filter(move |name| !is_requested(name));
+        stated.requests.iter().flat_map(BTreeMap::keys).chain(only_limited)
+    }
+    let is_extended = |name: &&String| !BASIC.contains(&name.as_str());
+    let of_pod = spec.resources.iter().flat_map(names).chain(spec.overhead.iter().flat_map(BTreeMap::keys));
+    let mut users: BTreeMap<&String, [Vec<&Container>; 2]> =
+        of_pod.filter(is_extended).map(|name| (name, [Vec::new(), Vec::new()])).collect_tree();
+    let init_count = spec.init_containers.as_ref().map_or(0, Vec::len);
+    for (position, container) in containers(spec).enumerate() {
+        for name in container.resources.iter().flat_map(names).filter(is_extended) {
+            let [init, main] = users.entry(name).or_default();
+            let list = if position < init_count { init } else { main };
+            list.push(container);
+        }
+    }
+    users.into_iter().map(|(name, [init, main])| (name.clone(), request(spec, init, main, name, 0))).collect_tree()
+}
+
 /// What the pod requests as a whole, or else its containers at their peak; and the overhead of its sandbox.
-fn request(spec: &PodSpec, name: &str, assumed: u64) -> i64 {
+fn request<'c>(
+    spec: &PodSpec,
+    init: impl IntoIterator<Item = &'c Container>,
+    main: impl IntoIterator<Item = &'c Container>,
+    name: &str,
+    assumed: u64,
+) -> i64 {
     let stated = |stated: &ResourceRequirements| {
         amount(stated.requests.as_ref(), name).or_else(|| amount(stated.limits.as_ref(), name))
     };
     let own = |container: &Container| container.resources.as_ref().and_then(stated).map_or(assumed, i64::unsigned_abs);
-    let init = spec.init_containers.iter().flatten().map(|init| InitAmount { own: own(init), stays: is_sidecar(init) });
-    let of_containers = i64::try_from(peak(spec.containers.iter().map(own), init)).unwrap_or(i64::MAX);
+    let init = init.into_iter().map(|init| InitAmount { own: own(init), stays: is_sidecar(init) });
+    let of_containers = i64::try_from(peak(main.into_iter().map(own), init)).unwrap_or(i64::MAX);
     let of_pod = spec.resources.as_ref().and_then(|stated| amount(stated.requests.as_ref(), name));
     of_pod.unwrap_or(of_containers).saturating_add(amount(spec.overhead.as_ref(), name).unwrap_or(0))
 }
@@ -129,10 +155,13 @@ fn ports(spec: &PodSpec) -> Vec<HostPort> {
     let host_network = spec.host_network == Some(true);
     let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
     let all = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
-    all.filter_map(|port| {
+    let ports = all.filter_map(|port| {
         let number = port.host_port.or(host_network.then_some(port.container_port)).filter(|number| *number > 0)?;
         let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".into());
-        Some((protocol, port.host_ip.clone().unwrap_or_default(), number))
-    })
-    .collect()
+        let address = port.host_ip.as_deref().filter(|address| !matches!(*address, "0.0.0.0" | "::"));
+        Some((number, protocol, address.unwrap_or_default().to_owned()))
+    });
+    let mut ports: Vec<HostPort> = ports.collect();
+    ports.shared_sort_by(Ord::cmp);
+    ports
 }

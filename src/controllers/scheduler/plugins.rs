@@ -14,7 +14,7 @@ mod topology_spread;
 mod volume_score;
 mod volumes;
 
-pub(super) use self::node_rules::is_taken;
+pub(super) use self::node_rules::is_any_taken;
 pub(super) use self::nodes::Nodes;
 use super::demand::Demand;
 use super::index::SchedulerIndex;

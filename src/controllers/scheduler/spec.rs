@@ -1,5 +1,7 @@
 //! The part of a pod that the scheduler reads. The rest of its JSON is skipped, and what is kept stays untyped until it is needed.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::PodSpec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -7,6 +9,7 @@ use serde_json::Value;
 
 use shoal_kube::Typed as _;
 use shoal_kube::object::{DecodeError, Object};
+use shoal_model::CollectTree as _;
 
 /// Declares a struct of fields that are kept untyped, and left out where they are missing.
 macro_rules! kept {
@@ -63,8 +66,12 @@ impl ClaimNames {
             return None;
         }
         let mut names = Self { extended, ..Self::default() };
+        // In reverse, so that the first status of a name counts.
+        let statuses = status.resource_claim_statuses.iter().flatten().rev();
+        let statuses: BTreeMap<&str, &ClaimEntry> =
+            statuses.map(|one| (one.name.as_deref().unwrap_or_default(), one)).collect_tree();
         for entry in entries {
-            let generated = status.resource_claim_statuses.iter().flatten().find(|one| one.name == entry.name);
+            let generated = statuses.get(entry.name.as_deref().unwrap_or_default());
             match (entry.resource_claim_name, generated) {
                 (Some(name), _) => names.listed.push((name, false)),
                 (None, Some(one)) => names.listed.extend(one.resource_claim_name.clone().map(|name| (name, true))),

@@ -64,6 +64,14 @@ impl Amount for ComputeResources {
         self.merge(more, |one, other| one + other);
     }
 
+    fn add_matching(&mut self, more: &Self) {
+        for (own, more) in [(&mut self.requests, &more.requests), (&mut self.limits, &more.limits)] {
+            for (name, amount) in own {
+                *amount = *amount + more.get(name).copied().unwrap_or_default();
+            }
+        }
+    }
+
     fn raise_to(&mut self, least: &Self) {
         self.merge(least, Ord::max);
     }
@@ -73,4 +81,23 @@ impl Amount for ComputeResources {
 pub fn quantities(list: Option<&Value>) -> Quantities {
     let amounts = list.and_then(Value::as_object).into_iter().flatten();
     amounts.filter_map(|(name, amount)| Some((name.clone(), Quantity::parse(amount.as_str()?)?))).collect_tree()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn peak_is_computed_for_each_resource_name() {
+        let init = json!([
+            { "resources": { "requests": { "a": "1", "b": "2" } }, "restartPolicy": "Always" },
+            { "resources": { "requests": { "a": "10", "c": "5" } } },
+            { "resources": { "requests": { "c": "3" } }, "restartPolicy": "Always" },
+        ]);
+        let main = json!([{ "resources": { "requests": { "a": "1", "b": "1" } } }]);
+        let found = ComputeResources::of_pod(&json!({ "spec": { "initContainers": init, "containers": main } }));
+        assert_eq!(found.requests, quantities(Some(&json!({ "a": "11", "b": "3", "c": "5" }))));
+    }
 }

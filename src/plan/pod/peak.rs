@@ -4,6 +4,10 @@
 pub trait Amount: Default + Clone {
     /// Both together.
     fn add(&mut self, more: &Self);
+    /// Like [`Self::add`], but a list of resources gains no new names.
+    fn add_matching(&mut self, more: &Self) {
+        self.add(more);
+    }
     /// At least this.
     fn raise_to(&mut self, least: &Self);
 }
@@ -30,11 +34,12 @@ pub struct InitAmount<T> {
 pub fn peak<T: Amount>(main: impl IntoIterator<Item = T>, init: impl IntoIterator<Item = InitAmount<T>>) -> T {
     let (mut sidecars, mut most) = (T::default(), T::default());
     for InitAmount { own, stays } in init {
-        let mut beside = sidecars.clone();
-        beside.add(&own);
+        // `most` already covers the sidecars for the resources that this container does not name.
+        let mut beside = own.clone();
+        beside.add_matching(&sidecars);
         most.raise_to(&beside);
         if stays {
-            sidecars = beside;
+            sidecars.add(&own);
         }
     }
     main.into_iter().for_each(|own| sidecars.add(&own));

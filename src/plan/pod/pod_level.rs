@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
+use super::compute::{ComputeResources, Quantities};
 use super::peak::{Amount, InitAmount, peak};
 use shoal_model::{CollectTree as _, Quantity};
 
@@ -55,11 +56,30 @@ impl ResourceBound {
         std::iter::once(of(pod)).chain(of_containers).filter_map(move |resources| self.list(resources))
     }
 
-    /// The pod-level amount, or else that of the containers, plus `extra`. The result is in the API's canonical form.
-    fn total(self, pod: &Pod, name: &str, extra: Quantity) -> Option<(String, ApiQuantity)> {
-        let (_, family) = self.lists(pod).find_map(|list| Quantity::parse_with_family(&list.get(name)?.0))?;
-        let amount = self.amount(of(pod), name).unwrap_or_else(|| self.of_containers(pod, name));
-        Some((name.to_owned(), ApiQuantity(Quantity::canonical(&(amount + extra).format(family))?)))
+    /// Like [`Self::of_containers`], for all resources in one pass.
+    fn peaks(self, pod: &Pod) -> Quantities {
+        let Some(spec) = &pod.spec else { return Quantities::new() };
+        let own = |container: &Container| {
+            let list = self.list(container.resources.as_ref()).into_iter().flatten();
+            let amounts = list.filter_map(|(name, amount)| Some((name.clone(), Quantity::parse(&amount.0)?)));
+            ComputeResources { requests: amounts.collect_tree(), limits: Quantities::new() }
+        };
+        let init = spec.init_containers.iter().flatten();
+        let init = init.map(|one| InitAmount { own: own(one), stays: one.restart_policy.as_deref() == Some("Always") });
+        peak(spec.containers.iter().map(own), init).requests
+    }
+
+    /// For each resource, the pod-level amount or else that of the containers, plus `extra`, in canonical form.
+    /// A resource is omitted if `extra` returns `None`.
+    fn totals(self, pod: &Pod, extra: &dyn Fn(&str) -> Option<Quantity>) -> ResourceList {
+        let peaks = self.peaks(pod);
+        let mut seen = BTreeSet::new();
+        let totals = self.lists(pod).flatten().filter_map(|(name, stated)| {
+            let (_, family) = Quantity::parse_with_family(&stated.0).filter(|_| seen.insert(name))?;
+            let amount = self.amount(of(pod), name).or_else(|| peaks.get(name).copied())?;
+            Some((name.clone(), ApiQuantity(Quantity::canonical(&(amount + extra(name)?).format(family))?)))
+        });
+        totals.collect_tree()
     }
 }
 
@@ -111,9 +131,7 @@ pub fn report(status: &mut PodStatus, pod: &Pod, is_resizing: bool) {
     use ResourceBound::{Limit, Request};
     let unless_empty = |list: ResourceList| Some(list).filter(|list| !list.is_empty());
     let overhead = |name: &str| Quantity::parse(&pod.spec.as_ref()?.overhead.as_ref()?.get(name)?.0);
-    let requested = Request.names(pod);
-    let allocated = requested.iter().filter_map(|name| Request.total(pod, name, overhead(name).unwrap_or_default()));
-    status.allocated_resources = unless_empty(allocated.collect_tree());
+    status.allocated_resources = unless_empty(Request.totals(pod, &|name| Some(overhead(name).unwrap_or_default())));
     if is_resizing && status.resources.is_some() {
         return;
     }
@@ -121,13 +139,10 @@ pub fn report(status: &mut PodStatus, pod: &Pod, is_resizing: bool) {
         let has_limit = |container: &Container| Limit.amount(container.resources.as_ref(), name).is_some();
         Limit.amount(of(pod), name).is_some() || name.starts_with(HUGE_PAGES) || containers(pod).all(has_limit)
     };
-    let requests = requested.into_iter().filter(|name| is_supported(name));
-    let limits = Limit.names(pod).into_iter().filter(|name| is_supported(name) && is_limited(name));
-    let resources = ResourceRequirements {
-        requests: unless_empty(requests.filter_map(|name| Request.total(pod, name, Quantity::ZERO)).collect_tree()),
-        limits: unless_empty(limits.filter_map(|name| Limit.total(pod, name, Quantity::ZERO)).collect_tree()),
-        claims: None,
-    };
+    let requests = Request.totals(pod, &|name| is_supported(name).then_some(Quantity::ZERO));
+    let limits = Limit.totals(pod, &|name| (is_supported(name) && is_limited(name)).then_some(Quantity::ZERO));
+    let resources =
+        ResourceRequirements { requests: unless_empty(requests), limits: unless_empty(limits), claims: None };
     status.resources = Some(resources).filter(|resources| *resources != ResourceRequirements::default());
 }
 

@@ -1,6 +1,6 @@
 //! The ResourceClaims of a waiting pod, and what they require of its node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +40,8 @@ pub(super) enum ClaimWrite {
 pub(super) struct PodClaims {
     /// Those that exist, each once. The generated claim for extended resources comes last.
     pub all: Vec<PodClaim>,
+    /// The keys of `all`.
+    keys: BTreeSet<ObjectKey>,
     pub needs: Needs,
     /// Whether a claim has yet to be generated from its template.
     pub is_incomplete: bool,
@@ -107,7 +109,7 @@ impl PodClaims {
         if is_generated && let Err(problem) = claims::check_owner(pod, object) {
             return self.block(problem);
         }
-        if self.all.iter().any(|known| known.object.key == object.key) {
+        if !self.keys.insert(object.key.clone()) {
             return;
         }
         let joining = match unstored.writes.get(&object.key) {

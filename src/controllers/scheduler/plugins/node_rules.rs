@@ -50,7 +50,7 @@ pub(super) fn affinity<'s>(Inputs { demand, .. }: Inputs<'s>, nodes: &Nodes<'s>,
 pub(super) fn ports<'s>(Inputs { demand, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
     let wanted = Some(&demand.footprint.extras().ports).filter(|ports| !ports.is_empty())?;
     let otherwise = Unfit::curable("node(s) didn't have free ports for the requested pod ports");
-    Some(Box::new(rule(otherwise, |node| !wanted.iter().any(|port| is_taken(port, node)))))
+    Some(Box::new(rule(otherwise, move |node| !is_any_taken(wanted, node))))
 }
 
 pub(super) fn features<'s>(Inputs { demand, .. }: Inputs<'s>, _: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
@@ -94,10 +94,41 @@ fn points(nodes: &Nodes<'_>, asked: &[usize], of: impl Fn(&NodeInfo) -> i64) -> 
     if matter { nodes.iter().map(|(_, node)| of(&node.info)).collect() } else { Vec::new() }
 }
 
-pub fn is_taken((protocol, address, number): &HostPort, node: &NodeState) -> bool {
-    let everywhere = |address: &str| matches!(address, "" | "0.0.0.0" | "::");
-    let overlaps = |other: &str| other == address || everywhere(other) || everywhere(address);
-    let mut taken = node.pods.iter().flat_map(|pod| &pod.footprint.extras().ports);
-    node.info.own_port == Some(*number)
-        || taken.any(|other| (&other.0, &other.2) == (protocol, number) && overlaps(&other.1))
+/// Whether the node or one of its pods uses one of the sorted ports.
+pub fn is_any_taken(wanted: &[HostPort], node: &NodeState) -> bool {
+    let mut lists = node.pods.iter().map(|pod| pod.footprint.extras().ports.as_slice());
+    node.info.own_port.is_some_and(|own| wanted.binary_search_by_key(&own, |port| port.0).is_ok())
+        || lists.any(|taken| {
+            let (few, many) = if taken.len() < wanted.len() { (taken, wanted) } else { (wanted, taken) };
+            few.iter().any(|port| conflicts(port, many))
+        })
+}
+
+fn conflicts(port: &HostPort, sorted: &[HostPort]) -> bool {
+    let (number, protocol, address) = port;
+    // The empty address sorts first among the ports with this number and protocol.
+    let first = sorted.get(sorted.partition_point(|other| (&other.0, &other.1) < (number, protocol)));
+    let first = first.filter(|other| (&other.0, &other.1) == (number, protocol));
+    first.is_some_and(|other| address.is_empty() || other.2.is_empty() || sorted.binary_search(port).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_ports_conflict_on_the_same_or_a_wildcard_address() {
+        let port = |number: i32, protocol: &str, address: &str| (number, protocol.to_owned(), address.to_owned());
+        let taken = [port(53, "UDP", ""), port(80, "TCP", "10.0.0.1"), port(80, "TCP", "10.0.0.3")];
+        for (wanted, expected) in [
+            (port(53, "UDP", "10.0.0.9"), true),
+            (port(53, "TCP", ""), false),
+            (port(80, "TCP", ""), true),
+            (port(80, "TCP", "10.0.0.2"), false),
+            (port(80, "TCP", "10.0.0.3"), true),
+            (port(81, "TCP", ""), false),
+        ] {
+            assert_eq!(conflicts(&wanted, &taken), expected, "{wanted:?}");
+        }
+    }
 }

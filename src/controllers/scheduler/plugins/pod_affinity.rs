@@ -1,5 +1,7 @@
 //! `InterPodAffinity`: the pod's terms about other pods, and theirs about it, as counts by topology domain.
 
+use std::collections::BTreeMap;
+
 use super::nodes::DomainCounts;
 use super::{Inputs, MAX_SCORE, Nodes, Plugin, Prepared, Reservation, Unfit};
 use crate::scheduler::demand::Demand;
@@ -30,7 +32,11 @@ struct PodAffinity<'s> {
 
 /// Counts for each topology key that has come up.
 #[derive(Default)]
-struct ByTopology(Vec<(String, DomainCounts)>);
+struct ByTopology {
+    /// A vector, because it is iterated for each node.
+    counts: Vec<DomainCounts>,
+    positions: BTreeMap<String, usize>,
+}
 
 pub(super) fn prepare<'s>(inputs: Inputs<'s>, nodes: &Nodes<'s>, _: &[usize]) -> Prepared<'s> {
     let terms = &inputs.demand.footprint.extras().terms;
@@ -59,7 +65,7 @@ pub(super) fn requeue(demand: &Demand, changed: &[&Object], snapshot: &Snapshot)
 impl Plugin for PodAffinity<'_> {
     fn filter(&self, at: usize, _: &NodeState) -> Option<Unfit<'_>> {
         let is_first = self.wanted_total == 0 && self.matches_itself;
-        if !self.wanted.0.iter().all(|(_, counts)| counts.of(at).is_some_and(|count| count > 0 || is_first)) {
+        if !self.wanted.counts.iter().all(|counts| counts.of(at).is_some_and(|count| count > 0 || is_first)) {
             Some(Unfit::incurable("node(s) didn't match pod affinity rules"))
         } else if self.avoided.sum(at) > 0 {
             Some(Unfit::curable("node(s) didn't match pod anti-affinity rules"))
@@ -70,11 +76,11 @@ impl Plugin for PodAffinity<'_> {
     }
 
     fn spans_nodes(&self) -> bool {
-        [&self.wanted, &self.avoided, &self.repelling].iter().any(|counts| !counts.0.is_empty())
+        [&self.wanted, &self.avoided, &self.repelling].iter().any(|keys| !keys.counts.is_empty())
     }
 
     fn rank(&self, feasible: &[usize]) -> Option<Vec<i64>> {
-        self.weights.0.first()?;
+        self.weights.counts.first()?;
         let sums: Vec<i64> = feasible.iter().map(|at| self.weights.sum(*at)).collect();
         let least = *sums.iter().min()?;
         let range = Some(sums.iter().max()? - least).filter(|range| *range > 0)?;
@@ -84,7 +90,7 @@ impl Plugin for PodAffinity<'_> {
     fn reserve(&mut self, Reservation { at, pod, delta, nominated }: Reservation<'_>, nodes: &Nodes<'_>) {
         let Inputs { demand, snapshot, .. } = self.inputs;
         if !nominated && self.required.iter().all(|term| pod.is_among(&term.pods, snapshot)) {
-            let counted = self.wanted.0.iter_mut().filter_map(|(_, counts)| counts.add(at, delta));
+            let counted = self.wanted.counts.iter_mut().filter_map(|counts| counts.add(at, delta));
             self.wanted_total += delta * counted.count() as i64;
         }
         for term in demand.footprint.extras().terms.iter().filter(|term| pod.is_among(&term.pods, snapshot)) {
@@ -106,16 +112,17 @@ impl Plugin for PodAffinity<'_> {
 
 impl ByTopology {
     fn add(&mut self, term: &AffinityTerm, nodes: &Nodes<'_>, at: usize, delta: i64) {
-        let position = self.0.binary_search_by(|(key, _)| key.cmp(&term.topology_key)).unwrap_or_else(|position| {
-            self.0.insert(position, (term.topology_key.clone(), nodes.counts(&term.topology_key)));
-            position
-        });
-        if let Some((_, counts)) = self.0.get_mut(position) {
+        let position = self.positions.get(&term.topology_key).copied().unwrap_or(self.counts.len());
+        if position == self.counts.len() {
+            self.positions.insert(term.topology_key.clone(), position);
+            self.counts.push(nodes.counts(&term.topology_key));
+        }
+        if let Some(counts) = self.counts.get_mut(position) {
             counts.add(at, delta);
         }
     }
 
     fn sum(&self, at: usize) -> i64 {
-        self.0.iter().filter_map(|(_, counts)| counts.of(at)).sum()
+        self.counts.iter().filter_map(|counts| counts.of(at)).sum()
     }
 }

@@ -113,15 +113,15 @@ pub fn together<'v>(spec: &Field<'v, '_>, part: &str) -> BTreeMap<&'v str, Quant
     let (mut running, mut sidecars, mut most) = (Sums::new(), Sums::new(), Sums::new());
     spec.get("containers").items().for_each(|container| add(&mut running, &container));
     for container in spec.get("initContainers").items() {
-        let mut alone = sidecars.clone();
-        add(&mut alone, &container);
+        // `most` already covers the sidecars for the resources that this container does not name.
+        for (name, amount) in container.get("resources").get(part).entries() {
+            let sum = sidecars.get(name).copied().unwrap_or_default() + amount.quantity().unwrap_or_default();
+            let peak = most.entry(name).or_default();
+            *peak = sum.max(*peak);
+        }
         if is_sidecar(&container) {
             add(&mut running, &container);
-            sidecars.clone_from(&alone);
-        }
-        for (name, amount) in alone {
-            let peak = most.entry(name).or_default();
-            *peak = amount.max(*peak);
+            add(&mut sidecars, &container);
         }
     }
     for (name, amount) in running {
