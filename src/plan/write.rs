@@ -22,6 +22,20 @@ pub fn event(
     reason: impl Into<Cow<'static, str>>,
     message: impl Into<String>,
 ) -> Command {
+    Command::Event { regarding: Box::new(regarding(object)), warning, reason: reason.into(), message: message.into() }
+}
+
+/// Records a warning about `object` for each reason and message. A custom resource is decoded at most once.
+pub fn warnings(object: &Object, warnings: Vec<(&'static str, String)>) -> Vec<Command> {
+    let mut subject: Option<Regarding> = None;
+    let events = warnings.into_iter().map(|(reason, message)| {
+        let regarding = Box::new(subject.get_or_insert_with(|| regarding(object)).clone());
+        Command::Event { regarding, warning: true, reason: reason.into(), message }
+    });
+    events.collect()
+}
+
+fn regarding(object: &Object) -> Regarding {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct TypeMeta {
@@ -33,14 +47,7 @@ pub fn event(
         Some(row) => TypeMeta { api_version: row.api_version(), kind: row.kind.to_owned() },
         None => object.decode().unwrap_or_default(),
     };
-    let regarding = Regarding {
-        key: object.key.clone(),
-        api_version,
-        kind,
-        uid: object.uid().to_owned(),
-        field_path: String::new(),
-    };
-    Command::Event { regarding: Box::new(regarding), warning, reason: reason.into(), message: message.into() }
+    Regarding { key: object.key.clone(), api_version, kind, uid: object.uid().to_owned(), field_path: String::new() }
 }
 
 /// Applies a whole status to the version that was read: fields that it lacks go. Of the conditions, only the types in `own` are

@@ -133,8 +133,7 @@ fn judge(object: &Object, snapshot: &Snapshot) -> Result<Vec<Command>, DecodeErr
         let kept = owners.iter().map(|owner| *owner == Owner::Stays);
         commands.push(if stays { keep(object, kept)? } else { collect(object, &owners, snapshot) });
     }
-    let faults = reference::faults(object, snapshot).into_iter();
-    commands.extend(faults.map(|(reason, message)| write::event(object, true, reason, message)));
+    commands.extend(write::warnings(object, reference::faults(object, snapshot)));
     Ok(commands)
 }
 

@@ -220,10 +220,12 @@ fn raise_revision(annotations: &mut BTreeMap<String, String>, revision: i64) -> 
     if let Some(before) = before {
         let history = annotations.entry(HISTORY.into()).or_default();
         *history = if history.is_empty() { before } else { format!("{history},{before}") };
-        while history.len() > MAX_HISTORY_BYTES {
-            let Some((_, rest)) = history.split_once(',') else { break };
-            *history = rest.to_owned();
+        let mut kept = history.as_str();
+        while kept.len() > MAX_HISTORY_BYTES {
+            let Some((_, rest)) = kept.split_once(',') else { break };
+            kept = rest;
         }
+        *history = kept.to_owned();
     }
     true
 }
@@ -235,4 +237,17 @@ fn label(value: &mut serde_json::Value, field: &str, hash: &str) {
         *labels = json!({});
     }
     write::set(labels, template::HASH_LABEL, hash.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revision_history_keeps_its_newest_entries() {
+        let history = format!("{}6", "5,".repeat(3000));
+        let mut annotations = BTreeMap::from([(REVISION.to_owned(), "7".to_owned()), (HISTORY.to_owned(), history)]);
+        assert!(raise_revision(&mut annotations, 9));
+        assert_eq!(annotations[HISTORY], format!("{}6,7", "5,".repeat(998)));
+    }
 }
