@@ -2,11 +2,13 @@
 
 mod aggregation;
 mod annotations;
+mod bursts;
 mod deleted_keys;
 mod dying;
 mod failure_policy;
 mod failures;
 mod flows;
+mod growth;
 pub(crate) mod history;
 mod joining;
 mod keeping;
