@@ -8,6 +8,8 @@ mod cache;
 mod decode;
 mod exchange;
 mod forward;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod listen;
 mod lookup;
 pub mod probe;

@@ -17,6 +17,8 @@ mod exchange;
 mod failover;
 mod filters;
 mod forward;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod headers;
 pub mod hold;
 mod listen;

@@ -65,8 +65,9 @@ fn run(bytes: &[u8]) {
 
 /// The deepest valid expression does not fit the main thread's small stack in an instrumented build.
 fn run_on_node_stack(bytes: &[u8]) {
+    let stack = shoal_fuzz::decoder_stack(2 << 20);
     std::thread::scope(|scope| {
-        std::thread::Builder::new().stack_size(2 << 20).spawn_scoped(scope, || run(bytes)).expect("a thread starts");
+        std::thread::Builder::new().stack_size(stack).spawn_scoped(scope, || run(bytes)).expect("a thread starts");
     });
 }
 

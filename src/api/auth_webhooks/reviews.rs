@@ -1,5 +1,8 @@
 //! The `TokenReview` and `SubjectAccessReview` that are sent to the webhooks, and the meaning of their results.
 
+#[cfg(feature = "fuzz")]
+mod fuzz;
+
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;

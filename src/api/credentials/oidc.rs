@@ -3,6 +3,8 @@
 //! Rooms: `issuer` what an issuer says of itself, and its keys; `keys` how they sign.
 
 mod claims;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod issuer;
 mod keys;
 pub mod login;

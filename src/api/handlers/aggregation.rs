@@ -11,6 +11,8 @@
 mod aggregator;
 mod backend;
 mod built_in;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod headers;
 mod merge;
 mod monitor;

@@ -1,0 +1,208 @@
+//! Input that a node reads from pull Secrets, images, pods and the source of a volume move.
+#![no_main]
+
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use serde_json::json;
+use shoal_fuzz::sandbox::{self, in_empty_directory};
+use shoal_fuzz::{block_on, split};
+use shoal_model::Timestamp;
+use shoal_runtime::cdi::SpecCache;
+use shoal_runtime::container::Security;
+use shoal_runtime::images::registry::DockerConfig;
+use shoal_runtime::images::{archive, layer};
+use shoal_runtime::logs::cri::{LogLine, Splitter, Stream};
+use shoal_runtime::oci::user::Database;
+use shoal_runtime::probe::{NetProber, Prober as _, Target};
+use shoal_transfer::{CopyTarget, FrameCodec, FrameSink as _};
+use tokio::net::TcpListener;
+
+/// Separates the parts of an input.
+const SEPARATOR: &[u8] = b"~~~~";
+/// Larger archives are valid, but take too long.
+const MAX_UNPACKED_BYTES: u64 = 4 << 20;
+/// The probed server listens in the sandbox's network.
+const HOST: &str = "127.0.0.1";
+const PORT: u16 = 8080;
+
+const PULL_SECRET: &str = r#"a.example:5000/a/b
+{"auths":{"https://*.exa?ple:5000/a":{"auth":"YTpi"},"a*a":{"username":"a","password":"b"}}}"#;
+const HTTP: [&str; 2] = [
+    "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n",
+    "HTTP/1.1 302 Found\r\nlocation: /a/../b?c\r\ncontent-length: 1\r\n\r\na",
+];
+const GRPC: &[u8] = b"\0\0\0\x04\0\0\0\0\0\0\0\x01\x01\x04\0\0\0\x01\x88\0\0\x07\0\x01\0\0\0\x01\0\0\0\0\x02\x08\x01";
+const CDI: [&str; 2] = [
+    r#"{"cdiVersion":"0.6.0","kind":"a.example/b","devices":[{"name":"a","containerEdits":{"env":["A=b"]}}]}"#,
+    "cdiVersion: 0.6.0\nkind: a.example/b\ncontainerEdits: &a\n  deviceNodes: [{path: /a, fileMode: 0666}]\n\
+     devices:\n- name: a\n  containerEdits: *a\n",
+];
+
+shoal_fuzz::entry_points!(
+    pull_secret => [PULL_SECRET],
+    unpack_layer => archives(),
+    open_archive => archives(),
+    log => ["2026-01-01T00:00:00.000000000Z stdout F a\nb"],
+    users => ["a:b\na:x:1:2::/:/a\n~~~~b:x:3:a,c\n"],
+    http_probe => HTTP,
+    |bytes| probe(&Target::Grpc { host: HOST.into(), port: PORT, service: String::new() }, bytes) => [GRPC],
+    cdi => CDI,
+    volume_move => [frames()],
+);
+
+/// The first line is the image.
+fn pull_secret(bytes: &[u8]) {
+    let (image, config) = split(bytes, b"\n");
+    if let Ok(config) = DockerConfig::parse(config) {
+        drop(config.credentials(&String::from_utf8_lossy(image)));
+    }
+}
+
+fn unpack_layer(bytes: &[u8]) {
+    let Some(bytes) = prepare_archive(bytes) else { return };
+    in_empty_directory(|directory| {
+        if layer::unpack(bytes.as_slice(), directory).is_ok() {
+            drop(Database::read(&[directory.to_owned()]));
+        }
+    });
+}
+
+fn open_archive(bytes: &[u8]) {
+    let Some(bytes) = prepare_archive(bytes) else { return };
+    in_empty_directory(|directory| {
+        let file = directory.join("image.tar");
+        fs::write(&file, &bytes).expect("the tmpfs is writable");
+        for image in archive::open(&file, &directory.join("files")).unwrap_or_default() {
+            drop(image.parts());
+        }
+    });
+}
+
+/// Corrects the checksums of mutated tar headers. Returns `None` if the archive is too large.
+fn prepare_archive(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = bytes.to_vec();
+    for block in bytes.chunks_exact_mut(512).filter(|block| block[257..].starts_with(b"ustar")) {
+        let mut header = tar::Header::from_byte_slice(block).clone();
+        header.set_cksum();
+        block.copy_from_slice(header.as_bytes());
+    }
+    let size = io::copy(&mut layer::decompress(bytes.as_slice()).ok()?.take(MAX_UNPACKED_BYTES), &mut io::sink());
+    (size.ok() != Some(MAX_UNPACKED_BYTES)).then_some(bytes)
+}
+
+/// The input is a container's output, and a line of a log file.
+fn log(bytes: &[u8]) {
+    let _ = LogLine::parse(bytes).map(|line| Timestamp::parse(line.time));
+    let mut splitter = Splitter::new(Stream::Stdout);
+    let mut file = Vec::new();
+    for chunk in bytes.chunks(5000) {
+        splitter.push(&mut file, Timestamp(0), chunk);
+    }
+    splitter.finish(&mut file, Timestamp(0));
+    let mut output = Vec::new();
+    for line in file.split(|byte| *byte == b'\n').filter_map(LogLine::parse) {
+        output.extend_from_slice(line.text);
+        output.extend(line.full.then_some(b'\n'));
+    }
+    assert!(output == bytes, "the log differs from the output");
+}
+
+/// The first line is the image's `USER`. The files `passwd` and `group` follow.
+fn users(bytes: &[u8]) {
+    let (user, files) = split(bytes, b"\n");
+    let (passwd, group) = split(files, SEPARATOR);
+    in_empty_directory(|directory| {
+        fs::create_dir(directory.join("etc")).expect("the tmpfs is writable");
+        fs::write(directory.join("etc/passwd"), passwd).expect("the tmpfs is writable");
+        fs::write(directory.join("etc/group"), group).expect("the tmpfs is writable");
+        drop(Database::read(&[directory.to_owned()]).resolve(&String::from_utf8_lossy(user), &Security::default()));
+    });
+}
+
+fn http_probe(bytes: &[u8]) {
+    probe(&Target::Http { tls: false, host: HOST.into(), port: PORT, path: "/".into(), headers: Vec::new() }, bytes);
+}
+
+fn probe(target: &Target, response: &[u8]) {
+    static PROBER: LazyLock<Arc<NetProber>> = LazyLock::new(|| NetProber::new().expect("TLS is available"));
+    block_on(async {
+        let listener = TcpListener::bind((HOST, PORT)).await.expect("the port is free");
+        let serve = async {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(sandbox::respond(stream, response.to_vec()));
+            }
+        };
+        tokio::select! {
+            () = serve => {}
+            _ = PROBER.probe(target, Duration::from_millis(200)) => {}
+        }
+    });
+}
+
+fn cdi(bytes: &[u8]) {
+    in_empty_directory(|directory| {
+        fs::write(directory.join("a.yaml"), bytes).expect("the tmpfs is writable");
+        drop(SpecCache::default().scan(&[directory.to_owned()]));
+    });
+}
+
+/// Each part of the input is a frame before compression.
+fn volume_move(bytes: &[u8]) {
+    in_empty_directory(|directory| {
+        let mut codec = FrameCodec::new().expect("zstd is available");
+        let mut target = CopyTarget::create(&directory.join("volume")).expect("the directory is empty");
+        let mut remaining = bytes;
+        // Each frame costs a compression.
+        for _ in 0..512 {
+            let (frame, rest) = split(remaining, SEPARATOR);
+            remaining = rest;
+            let compressed = zstd::bulk::compress(frame, -1).expect("zstd is available");
+            if codec.decode(&compressed).and_then(|frame| target.send(frame)).is_err() {
+                return;
+            }
+        }
+    });
+}
+
+fn frames() -> Vec<u8> {
+    let frames = [
+        json!(["", "Directory"]),
+        json!(["a", { "File": [1] }]),
+        json!(["b", { "Symlink": "../a" }]),
+        json!(["c", { "HardLink": "a" }]),
+        json!(["d", { "Rename": "c" }]),
+        json!({ "path": "d", "edit": "Remove", "unknown": [[1]] }),
+        json!(["a", { "Attributes": [420, 0, 0, [1, 1], {}] }]),
+        json!(["a", { "Data": [0, "a", 1] }]),
+    ];
+    frames.map(|frame| rmp_serde::to_vec(&frame).expect("JSON is encodable")).join(SEPARATOR)
+}
+
+/// An image archive, which is also a layer: plain, with gzip and with zstd.
+fn archives() -> [Vec<u8>; 3] {
+    let mut builder = tar::Builder::new(Vec::new());
+    for (kind, path, content) in [
+        (b'0', "manifest.json", r#"[{"Config":"c","RepoTags":["a:b"],"Layers":[]}]"#),
+        (b'0', "c", r#"{"config":{},"rootfs":{"type":"layers","diff_ids":[]}}"#),
+        (b'x', "pax", "19 path=etc/passwd\n"),
+        (b'2', "link", ""),
+        (b'L', "long", "a/b/.wh.c"),
+        (b'0', "d", ""),
+    ] {
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(tar::EntryType::new(kind));
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_link_name("../c").expect("the name is short");
+        builder.append_data(&mut header, path, content.as_bytes()).expect("a vector is writable");
+    }
+    let plain = builder.into_inner().expect("a vector is writable");
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(&plain).expect("a vector is writable");
+    [gzip.finish().expect("a vector is writable"), zstd::bulk::compress(&plain, 1).expect("zstd is available"), plain]
+}

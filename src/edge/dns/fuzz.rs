@@ -1,0 +1,30 @@
+//! The DNS server without its sockets, for the fuzz target `edge`.
+
+use tokio::time::Instant;
+
+use super::answer::Answered;
+use super::cache::{Age, AnswerCache, CacheKey, limit_ttls};
+use super::decode::{decode_query, decode_response};
+use super::{DnsServer, probe, wire};
+
+/// Answers `query`. If the server would forward it, `upstream` is the response of the upstream server.
+pub fn answer(server: &DnsServer, query: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
+    let Some(request) = decode_query(query) else { return wire::format_error(query) };
+    if let Some(response) = probe::answer(&request, "n1") {
+        return Some(response);
+    }
+    let response = match server.begin(&request) {
+        Answered::Complete(response) => response,
+        Answered::Forward(pending) => {
+            let mut upstream = decode_response(upstream)?;
+            limit_ttls(&mut upstream);
+            let key = CacheKey::of(&pending.query);
+            let now = Instant::now();
+            let mut cache = AnswerCache::new(1);
+            cache.put(&key, &upstream, now);
+            pending.complete(cache.get(&key, now, Age::Any).or(Some(upstream)))
+        }
+    };
+    drop(server.encode(&request, response.clone(), u16::MAX));
+    Some(server.encode(&request, response, wire::max_udp_bytes(&request)))
+}
