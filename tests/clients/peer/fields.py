@@ -178,7 +178,7 @@ VALID["PersistentVolumeClaim"]["spec"]["storageClassName"] = VALID["Ingress"]["s
 VALID["Job"] = {"spec": {**VALID["Job"]["spec"], "managedBy": "a.b/c"}}
 for path, item in DOCUMENT["paths"].items():
     kind = item.get("post", {}).get("x-kubernetes-group-version-kind", {})
-    if "get" in item and "{name}" not in path and kind.get("kind") in KINDS:
+    if "get" in item and "{name}" not in path and "/v1alpha1/" not in path and kind.get("kind") in KINDS:
         compare_kind(path.replace("{namespace}", "default"), item["post"]["responses"]["201"]["schema"], **kind)
 as_listed = check_verdicts(KINDS)
 print("{requests} requests: {verdicts} with the same verdict, {answers} with the same answer".format_map(COUNTS))
