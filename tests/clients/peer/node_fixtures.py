@@ -137,6 +137,11 @@ def wait_for_access(server, user, **attributes):
         time.sleep(0.1)
 
 
+def mirror_owner(server):
+    uid = server.ask("GET", "/api/v1/nodes/own")[1]["metadata"]["uid"]
+    return {"apiVersion": "v1", "kind": "Node", "name": "own", "uid": uid, "controller": True}
+
+
 def install(server, types):
     create(server, "/api/v1/namespaces", named(NAMESPACE))
     create(server, f"{CORE}/serviceaccounts", named("default"))
@@ -154,7 +159,8 @@ def install(server, types):
         name = target_of(label)
         create(server, f"{CORE}/pods", pod(name, nodeName="own", **dict(references(types, name))[label]))
     mirror = pod("mirror", nodeName="own", **dict(references(types, "mirror"))["persistentVolumeClaim"])
-    create(server, f"{CORE}/pods", {**mirror, "metadata": {"name": "mirror", "annotations": MIRROR}})
+    mirror["metadata"].update(annotations=MIRROR, ownerReferences=[mirror_owner(server)])
+    create(server, f"{CORE}/pods", mirror)
     create(server, f"{CORE}/pods", pod("enforcing", serviceAccountName="enforcing"))
     create(server, f"{CORE}/pods", pod("unbound", serviceAccountName="own", automountServiceAccountToken=True))
     create(server, f"{CORE}/pods", pod("tokenless", nodeName="own", serviceAccountName="own"))

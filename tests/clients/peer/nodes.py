@@ -178,8 +178,7 @@ def compare_labels():
 
 
 def create_mirror_pod(server, spec, owners=({},), annotations=fixtures.MIRROR):
-    uid = uid_of(server, "/api/v1/nodes/own")
-    owner = {"apiVersion": "v1", "kind": "Node", "name": "own", "uid": uid, "controller": True}
+    owner = fixtures.mirror_owner(server)
     body = pod("new", **{"nodeName": "own", **spec})
     body["metadata"].update(annotations=annotations, ownerReferences=[owner | change for change in owners])
     return dry_run(server, "POST", f"{CORE}/pods", body)
