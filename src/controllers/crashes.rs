@@ -124,7 +124,8 @@ impl CrashList {
 
     /// The work that is skipped while its object keeps its version.
     pub fn skipped(&self) -> BTreeSet<&CrashedWork> {
-        let is_repeated = |work: &&CrashedWork| self.works().filter(|other| other == work).count() >= CRASHES_BEFORE_SKIP;
+        let is_repeated =
+            |work: &&CrashedWork| self.works().filter(|other| other == work).count() >= CRASHES_BEFORE_SKIP;
         self.works().filter(|work| work.key.is_some()).filter(is_repeated).collect_tree()
     }
 

@@ -111,7 +111,9 @@ mod tests {
         if let Ok(how) = std::env::var("SHOAL_TEST_CRASH") {
             return crash(&how);
         }
-        for (how, is_blamed) in [("abort", true), ("overflow", true), ("other thread", false), ("kill", false), ("afterwards", false)] {
+        for (how, is_blamed) in
+            [("abort", true), ("overflow", true), ("other thread", false), ("kill", false), ("afterwards", false)]
+        {
             let directory = tempfile::tempdir().unwrap();
             let mut child = Command::new(std::env::current_exe().unwrap());
             child.arg("crash_note_blames").env("SHOAL_TEST_CRASH", how).current_dir(&directory);

@@ -85,7 +85,9 @@ fn poisonous_object_can_be_deleted_with_no_controllers() {
     restart_all(&mut all, &["--no-controllers"]);
     write(&all[0], &format!("create deployment {POISON} --image=a"));
     for machine in &all {
-        wait_until("the flag is reported", PATIENCE, || same(alarms(machine)?.concat().contains("--no-controllers"), true));
+        wait_until("the flag is reported", PATIENCE, || {
+            same(alarms(machine)?.concat().contains("--no-controllers"), true)
+        });
     }
     write(&all[1], &format!("delete --ignore-not-found deployment/{POISON}"));
     assert!(!all.iter_mut().any(Machine::restart_if_ended));

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use shoal_controllers::crashes::{ControllerWork, CrashList, CrashedWork};
 use shoal_kube::object::Object;
 use shoal_mesh::identity::write_private;
+use shoal_model::json_text;
 use shoal_store::Store;
 use shoal_world::clock::Clock;
 use shoal_world::crash_note;
@@ -36,7 +37,7 @@ impl ControllerGuard {
     /// Loads the crashes of earlier processes. A damaged file counts as empty: it costs only further crashes.
     pub fn open(data: &Path, is_disabled: bool, clock: Arc<dyn Clock>) -> Arc<Self> {
         let guard = Self { is_disabled, storage: Some((data.join(LIST_FILE), clock)), ..Self::default() };
-        let stored = std::fs::read(data.join(LIST_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let stored = std::fs::read(data.join(LIST_FILE)).ok().and_then(|bytes| json_text::read(&bytes).ok());
         guard.update(|list| list.merge(stored.unwrap_or_default()));
         let path = data.join(NOTE_FILE);
         let note = std::fs::read_to_string(&path);

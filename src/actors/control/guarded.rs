@@ -28,7 +28,11 @@ impl Guarded<'_> {
     /// See [`Controller::marks`].
     pub fn marks(self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         let work = self.work(Some(&object.key), Some(object));
-        if self.guard.skips(work) { Vec::new() } else { self.guard.run(work, || self.controller.marks(object, snapshot)) }
+        if self.guard.skips(work) {
+            Vec::new()
+        } else {
+            self.guard.run(work, || self.controller.marks(object, snapshot))
+        }
     }
 
     /// See [`Controller::wakes`].
@@ -56,7 +60,8 @@ impl Guarded<'_> {
         rng: &mut dyn RngCore,
     ) -> Vec<Result<Plan, DecodeError>> {
         let skipped: Vec<bool> = keys.iter().map(|key| self.guard.skips(self.work_on(Some(key), snapshot))).collect();
-        let kept: Vec<ObjectKey> = keys.iter().zip(&skipped).filter(|(_, skip)| !**skip).map(|(key, _)| key.clone()).collect();
+        let kept: Vec<ObjectKey> =
+            keys.iter().zip(&skipped).filter(|(_, skip)| !**skip).map(|(key, _)| key.clone()).collect();
         let plans_together = self.controller.batch() > 1 || self.controller.needs_all_in_sight();
         let batches = kept.chunks(if plans_together { usize::MAX } else { 1 });
         let mut plans = batches.flat_map(|keys| {

@@ -21,12 +21,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use serde_json::Value;
 
-pub(crate) use rules::is_extra_key;
 pub use self::issuer::Issuer;
 pub use self::rules::ClaimRules;
 pub use self::settings::OidcSettings;
 use super::authenticator::{Authentication, Authenticator, bearer};
 use crate::request::peer::Peer;
+pub(crate) use rules::is_extra_key;
 use shoal_kube::json::text;
 use shoal_model::Timestamp;
 use shoal_registry::identity::Identity;
@@ -73,7 +73,7 @@ pub(crate) fn claims(token: &str) -> Result<Value, String> {
     }
     let body = token.split('.').nth(1).ok_or("the token is not a JSON Web Token")?;
     let body = URL_SAFE_NO_PAD.decode(body).map_err(|error| error.to_string())?;
-    serde_json::from_slice(&body).map_err(|error| error.to_string())
+    shoal_model::json_text::read(&body).map_err(|error| error.to_string())
 }
 
 async fn judge(issuer: &Issuer, token: &str, said: &Value, now: Timestamp) -> Result<Identity, String> {

@@ -73,7 +73,8 @@ impl ImpersonationFilter {
         let version = request.resource.as_ref().map_or("", |resource| &resource.version);
         for constraint in Constraint::applicable(sender, &named, request) {
             let verb = constraint.action_verb(request.verb);
-            if self.authorize(&RequestAttributes { verb: &verb, ..request.attributes(sender) }, version).await.is_err() {
+            if self.authorize(&RequestAttributes { verb: &verb, ..request.attributes(sender) }, version).await.is_err()
+            {
                 continue;
             }
             constrained::check_attributes(&named)?;

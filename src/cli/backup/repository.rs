@@ -54,7 +54,10 @@ pub(super) fn list(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Fai
     let listing = open(flags, location)?.list()?;
     if flags.output.is_some() {
         let items: Vec<_> = listing.backups.iter().map(to_json).collect();
-        std::println!("{}", serde_json::to_string_pretty(&json!({ "items": items, "unreadable": listing.unreadable }))?);
+        std::println!(
+            "{}",
+            serde_json::to_string_pretty(&json!({ "items": items, "unreadable": listing.unreadable }))?
+        );
     } else if listing.backups.is_empty() {
         eprintln!("the repository has no backups");
     } else {

@@ -54,7 +54,9 @@ impl UpRequest {
         })?;
         let Command::Up(flags) = arguments.command else { return Ok(Self::default()) };
         if flags.no_controllers {
-            return Err(Failure::usage("--no-controllers is only for repairs; stop the service and pass it to `shoal up`"));
+            return Err(Failure::usage(
+                "--no-controllers is only for repairs; stop the service and pass it to `shoal up`",
+            ));
         }
         let token = flags.join.token.clone();
         let sources = up::sources(flags)?;

@@ -51,7 +51,9 @@ impl<'a> Listed<'a> {
 
     fn check_containers(&self, kind: &str, containers: &[Value]) -> Result<(), String> {
         for container in containers {
-            let field = |source: &str| format!("{kind} {} with {source} referencing secret.secretName", text(container, "/name"));
+            let field = |source: &str| {
+                format!("{kind} {} with {source} referencing secret.secretName", text(container, "/name"))
+            };
             for variable in list(container, "/env") {
                 if let Some(secret) = variable.pointer("/valueFrom/secretKeyRef") {
                     self.check(&field(&format!("envVar {}", text(variable, "/name"))), text(secret, "/name"))?;

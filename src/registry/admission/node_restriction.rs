@@ -54,6 +54,7 @@ const BESIDE_SNAPSHOT_STATUS: &[&str] =
 const BESIDE_EXPANSION: &[&str] = &[
     "/metadata/annotations",
     "/metadata/finalizers",
+    "/metadata/generateName",
     "/metadata/labels",
     "/metadata/ownerReferences",
     "/status/accessModes",
@@ -173,6 +174,9 @@ fn own_node(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Resul
     unchanged(request.old.unwrap_or(&Value::Null), object, REGISTERED)?;
     labels(request.old, object)?;
     if !is_status {
+        if !at(object, "/spec/configSource").is_null() {
+            unchanged(request.old.unwrap_or(&Value::Null), object, &["/spec/configSource"])?;
+        }
         pod_range(request, object)?;
     }
     mesh_ports(request, object)?;

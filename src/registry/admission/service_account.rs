@@ -36,7 +36,8 @@ impl Admission for ServiceAccount {
     }
 
     fn matches(&self, request: &AdmissionRequest<'_>) -> bool {
-        request.creates(id::PODS) || (request.resource.id == id::PODS && request.subresource == Some("ephemeralcontainers"))
+        request.creates(id::PODS)
+            || (request.resource.id == id::PODS && request.subresource == Some("ephemeralcontainers"))
     }
 
     fn mutates(&self, request: &AdmissionRequest<'_>) -> bool {

@@ -26,6 +26,10 @@ impl Authorizer for NodeAuthorizer {
         let (Some(node), Some(object)) = (action.identity.node_name(), &action.object) else {
             return Decision::no_opinion();
         };
+        // The agent reports on its local volumes. Through the API, a JSON patch could test the fields of any volume.
+        if object.plural == id::PERSISTENT_VOLUMES.plural && !action.identity.is_agent() {
+            return Decision::no_opinion();
+        }
         match decide(node, action.verb, object, &self.objects.snapshot()) {
             Ok(()) => Decision::Allow(Grant::Node),
             Err(reason) => Decision::NoOpinion(reason),

@@ -7,13 +7,6 @@
     - access (create|update|patch) events.k8s.io/events .*
 
 - shoal: accepts
-  reason: >-
-    A node reports the state of its local volumes in annotations. NodeRestriction rejects every other patch, as the
-    requests `patch persistentvolumes` show.
-  requests:
-    - access patch core/persistentvolumes (own|foreign|all)
-
-- shoal: accepts
   reason: NodeRestriction rejects the deletion instead, as the request `delete resourceslices foreign` shows.
   requests:
     - access delete resource.k8s.io/resourceslices (foreign|all)

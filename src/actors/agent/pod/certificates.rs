@@ -14,6 +14,9 @@ use shoal_plan::write;
 use shoal_runtime::pod_key;
 use shoal_view::Stored as _;
 
+/// Each source of a volume can repeat all bundles of the cluster.
+const MAX_BUNDLE_BYTES: usize = 64 << 20;
+
 /// Returns the files of those sources, and the time of the next refresh.
 ///
 /// # Errors
@@ -21,10 +24,16 @@ use shoal_view::Stored as _;
 pub async fn project(site: &PodContext, volume: &Volume) -> Result<(Files, Option<Timestamp>), String> {
     let mut results = Vec::new();
     let mut checks = Vec::new();
+    let mut bundle_bytes = 0;
     let sources = volume.projected.as_ref().and_then(|projected| projected.sources.as_deref()).unwrap_or_default();
     for (index, source) in sources.iter().enumerate() {
         if let Some(source) = &source.cluster_trust_bundle {
-            results.push(trust_anchors(site, source).map(|content| vec![(source.path.clone(), content)]));
+            let anchors = trust_anchors(site, source);
+            bundle_bytes += anchors.as_ref().map_or(0, String::len);
+            if bundle_bytes > MAX_BUNDLE_BYTES {
+                return Err(format!("the volume's trust bundles exceed the limit of {} MiB", MAX_BUNDLE_BYTES >> 20));
+            }
+            results.push(anchors.map(|content| vec![(source.path.clone(), content)]));
         }
         if let Some(source) = &source.pod_certificate {
             let state = Box::pin(reconcile(site, source, &format!("{}.{index}", volume.name))).await;

@@ -40,7 +40,9 @@ impl ServiceAccountTokens {
         let action = RequestAttributes { identity: node, verb: VERB, path: "", object: Some(object) };
         match self.registry.authorization_webhook().decide(authorizer.decide(&action), &action, "v1").await {
             Decision::Allow(_) => Ok(()),
-            _ => Err(forbidden(&format!("{} is not authorized to request tokens for audience {audience:?}", node.user))),
+            _ => {
+                Err(forbidden(&format!("{} is not authorized to request tokens for audience {audience:?}", node.user)))
+            }
         }
     }
 

@@ -94,7 +94,7 @@ impl ServiceAccountTokens {
         let mut bound = Bound { namespace: namespace.to_owned(), service_account, pod: None, secret: None, node: None };
         let forbidden = |why: &str| Status::forbidden("", "serviceaccounts", name, why);
         let (kind, target) = (text(reference, "/kind"), text(reference, "/name"));
-        if asker.node_name().is_some() && kind != "Pod" {
+        if asker.node_name().is_some() && (kind != "Pod" || text(reference, "/apiVersion") != "v1") {
             return Err(forbidden("a node can request tokens only for its own pods"));
         }
         let resource = match kind {

@@ -280,8 +280,14 @@ impl Explainer {
             *verdicts.borrow_mut().entry(namespace.to_owned()).or_insert_with(authorize)
         };
         let now = self.world.clock.now();
-        let request =
-            ForecastRequest { snapshot: &snapshot, changes, now, budget: PREVIEW_BUDGET, is_cancelled, is_visible: &is_visible };
+        let request = ForecastRequest {
+            snapshot: &snapshot,
+            changes,
+            now,
+            budget: PREVIEW_BUDGET,
+            is_cancelled,
+            is_visible: &is_visible,
+        };
         Ok(json!(planner.forecast(request, &mut self.world.entropy.fork())))
     }
 }

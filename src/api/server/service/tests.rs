@@ -210,8 +210,10 @@ impl TestApi {
     pub async fn bind_rules(&self, user: &str, rules: Value) {
         let rbac = "/apis/rbac.authorization.k8s.io/v1";
         let metadata = json!({ "generateName": "test-" });
-        let role = self.ok("POST", &format!("{rbac}/clusterroles"), json!({ "metadata": metadata, "rules": rules })).await;
-        let role = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role["metadata"]["name"] });
+        let role =
+            self.ok("POST", &format!("{rbac}/clusterroles"), json!({ "metadata": metadata, "rules": rules })).await;
+        let role =
+            json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role["metadata"]["name"] });
         let binding = json!({ "metadata": metadata, "roleRef": role, "subjects": [{ "kind": "User", "name": user }] });
         self.ok("POST", &format!("{rbac}/clusterrolebindings"), binding).await;
         self.look();

@@ -270,7 +270,8 @@ async fn audit_policy_selects_every_spelling_of_a_path() {
     for path in ["/shoal/v1/backup", "/shoal/v1/backup/", "/shoal/v1/%62ackup", "/%73hoal/%761/backup/"] {
         api.send("GET", path, Value::Null).await;
         let events = api.audit_events().await;
-        let uris: Vec<_> = events.iter().map(|event| event["requestURI"].as_str().unwrap().trim_end_matches('/')).collect();
+        let uris: Vec<_> =
+            events.iter().map(|event| event["requestURI"].as_str().unwrap().trim_end_matches('/')).collect();
         assert_eq!(uris, ["/shoal/v1/backup"], "{path}");
     }
     for path in ["/shoal/v1/backup//", "/shoal//v1/backup", "/shoal/v1%2Fbackup", "/shoal/v1/%2562ackup"] {

@@ -54,7 +54,9 @@ async fn constrained_impersonation_covers_only_the_users_of_its_mode() {
 #[tokio::test]
 async fn constrained_impersonation_covers_only_the_granted_requests() {
     let api = granted("user-info", &[]).await;
-    for path in ["/api/v1/secrets", "/api/v1/namespaces/default/services/a", "/shoal/v1/undo/list", "/%73hoal/v1/changes"] {
+    for path in
+        ["/api/v1/secrets", "/api/v1/namespaces/default/services/a", "/shoal/v1/undo/list", "/%73hoal/v1/changes"]
+    {
         assert_eq!(get_as(&api, path, "jane", None).await, 403, "{path}");
     }
     assert_eq!(get_as(&api, SERVICES, "john", None).await, 403, "the target user needs the permission too");

@@ -13,7 +13,10 @@ async fn enforce_mountable_secrets_rejects_unlisted_secrets() {
             "metadata": { "annotations": { "kubernetes.io/enforce-mountable-secrets": enforced } },
             "secrets": [{ "name": "listed" }], "imagePullSecrets": [{ "name": "listed" }],
         });
-        assert_eq!(api.patch("/api/v1/namespaces/default/serviceaccounts/default", "merge-patch", account).await.code, 200);
+        assert_eq!(
+            api.patch("/api/v1/namespaces/default/serviceaccounts/default", "merge-patch", account).await.code,
+            200
+        );
         let all_keys = json!([{ "name": "d", "image": "i", "envFrom": [{ "secretRef": { "name": name } }] }]);
         let one_key = json!([{ "name": "A", "valueFrom": { "secretKeyRef": { "name": name, "key": "k" } } }]);
         for (field, value) in [

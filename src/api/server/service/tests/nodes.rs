@@ -274,7 +274,8 @@ async fn node_tokens_have_only_the_audiences_of_their_pod() {
         { "name": "c", "persistentVolumeClaim": { "claimName": "c" } },
     ]);
     let uid = &api.ok("POST", PODS, pod).await["metadata"]["uid"];
-    let rule = json!({ "apiGroups": [""], "resources": ["granted"], "verbs": ["request-serviceaccounts-token-audience"] });
+    let rule =
+        json!({ "apiGroups": [""], "resources": ["granted"], "verbs": ["request-serviceaccounts-token-audience"] });
     api.bind_rules("system:node:n1", json!([rule])).await;
     for (may, audiences) in [
         (true, &["projected"][..]),
