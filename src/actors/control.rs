@@ -64,6 +64,8 @@ pub const CACHE_PATIENCE: Duration = Duration::from_secs(10);
 const CATCH_UP_AGAIN: Duration = Duration::from_millis(250);
 /// How often a paused controller with due keys checks whether the restore has finished.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a controller that is paused for its crashes checks whether it may continue.
+const CRASH_PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// From this much on, a clock that goes back was set.
 const CLOCK_STEP: Duration = Duration::from_secs(5);
@@ -247,6 +249,9 @@ impl Actor for ControlActor {
             Message::Ended(execution) => state.settle(*execution),
             Message::Broken(key) => return Err(format!("failed to reconcile {key}").into()),
         }
+        while state.control.guard.is_paused(state.control.controller.name()) {
+            tokio::time::sleep(CRASH_PAUSE_POLL_INTERVAL).await;
+        }
         state.bindings.assume_overdue();
         // Changes gather in the inbox for as long as nothing could be planned.
         if state.room() > 0 {
@@ -297,7 +302,9 @@ impl State {
             }
         }
         let objects: Vec<_> = noted.iter().map(|change| &*change.object).collect();
-        self.control.guarded().wakes(objects, &snapshot, |key| self.queue.mark(key, 0, now));
+        for key in self.control.guarded().wakes(objects, &snapshot) {
+            self.queue.mark(key, 0, now);
+        }
         for change in noted {
             for key in self.control.guarded().marks(&change.object, &snapshot) {
                 self.queue.mark(key, change.cause, now);

@@ -2,7 +2,7 @@
 //!
 //! The replicas merge their lists of crashes. Each forgets a crash by the same rule, so a removal needs no message.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -18,6 +18,9 @@ pub const RETRY: &str = "shoal.dev/retry";
 const CRASHES_BEFORE_SKIP: usize = 2;
 /// How long a crash counts, unless it belongs to a skip of an object that still exists.
 const WINDOW: Duration = Duration::from_hours(1);
+/// This many crashes within [`WINDOW`] show that skips do not help: the controller may read the cause for every key.
+const CRASHES_BEFORE_PAUSE: usize = 10;
+const PAUSE: Duration = Duration::from_mins(15);
 /// Beyond this, the oldest crashes are forgotten.
 const MAX_CRASHES: usize = 512;
 /// The part of [`RETRY`] that is compared, in characters.
@@ -38,7 +41,7 @@ pub struct ControllerWork<'a> {
 pub struct CrashedWork {
     pub controller: String,
     pub key: Option<ObjectKey>,
-    /// The object's UID, generation and [`RETRY`]. Status writes do not change it. Empty without an object.
+    /// The object's UID and [`RETRY`], so that neither an autoscaler nor a deletion ends a skip. Empty without an object.
     version: String,
 }
 
@@ -60,7 +63,7 @@ impl fmt::Display for ObjectVersion<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(object) = self.0 else { return Ok(()) };
         let retry = select::annotation(object, RETRY).unwrap_or_default();
-        write!(out, "{} {} {retry:.MAX_RETRY_CHARS$}", object.uid(), object.meta.generation.unwrap_or_default())
+        write!(out, "{} {retry:.MAX_RETRY_CHARS$}", object.uid())
     }
 }
 
@@ -85,8 +88,8 @@ impl CrashedWork {
     /// The text of the alarm and the event of a skip.
     pub fn describe_skip(&self) -> String {
         format!(
-            "{} skips {}, because it crashed repeatedly on that object; delete the object, or give its annotation \
-             {RETRY} a new value to try again",
+            "{} skips {}, because it crashed repeatedly on that object; correct the object and give its \
+             annotation {RETRY} a new value, or delete it if you do not need it",
             self.controller,
             self.key.as_ref().map(ToString::to_string).unwrap_or_default(),
         )
@@ -126,12 +129,32 @@ impl CrashList {
     pub fn skipped(&self) -> BTreeSet<&CrashedWork> {
         let is_repeated =
             |work: &&CrashedWork| self.works().filter(|other| other == work).count() >= CRASHES_BEFORE_SKIP;
-        self.works().filter(|work| work.key.is_some()).filter(is_repeated).collect_tree()
+        let paused = self.paused();
+        self.works()
+            .filter(|work| work.key.is_some() && !paused.contains_key(&work.controller))
+            .filter(is_repeated)
+            .collect_tree()
     }
 
-    /// Forgets the crashes that are older than an hour, except for those of `active` skips.
+    /// The controllers that must do nothing, each with the end of its pause.
+    pub fn paused(&self) -> BTreeMap<String, Timestamp> {
+        let mut recent: BTreeMap<&String, (Timestamp, usize)> = BTreeMap::new();
+        for (at, work) in self.0.iter().rev() {
+            let (latest, count) = recent.entry(&work.controller).or_insert((*at, 0));
+            *count += usize::from(latest.since(*at) < WINDOW);
+        }
+        let paused = recent.into_iter().filter(|(_, (_, count))| *count >= CRASHES_BEFORE_PAUSE);
+        paused.map(|(controller, (latest, _))| (controller.clone(), latest + PAUSE)).collect_tree()
+    }
+
+    /// Forgets the crashes that are older than an hour, except for those of `active` skips. The end of a pause forgets
+    /// all crashes of its controller, because they may name innocent objects.
     pub fn expire(&mut self, now: Timestamp, active: &[&CrashedWork]) {
-        self.0.retain(|(at, work)| now.since(*at) < WINDOW || active.contains(&work));
+        let paused = self.paused();
+        self.0.retain(|(at, work)| match paused.get(&work.controller) {
+            Some(end) => now < *end,
+            None => now.since(*at) < WINDOW || active.contains(&work),
+        });
     }
 
     fn works(&self) -> impl Iterator<Item = &CrashedWork> {
@@ -167,9 +190,9 @@ mod tests {
         list.merge(list.clone());
         assert!(!list.skips(work(&poison)), "a crash that another node repeats counts once");
         list.merge(crashed(2, work(&poison)));
-        assert!(list.skips(work(&poison)));
+        assert!(list.skips(work(&poison)) && list.skips(work(&object("u", 2, "\0\n"))));
         assert!(!list.skips(ControllerWork { controller: "b", ..work(&poison) }));
-        for changed in [object("new", 1, "\0\n"), object("u", 2, "\0\n"), object("u", 1, "1")] {
+        for changed in [object("new", 1, "\0\n"), object("u", 1, "1")] {
             assert!(!list.skips(work(&changed)));
         }
     }
@@ -185,7 +208,7 @@ mod tests {
 
     #[test]
     fn crashes_expire_unless_their_skip_is_active() {
-        let stored = r#"[[1,{"controller":"a","key":{"resource":"deployments.apps","namespace":"shop","name":"web"},"version":"u 1 "}]]"#;
+        let stored = r#"[[1,{"controller":"a","key":{"resource":"deployments.apps","namespace":"shop","name":"web"},"version":"u "}]]"#;
         let poison = object("u", 1, "");
         let mut list: CrashList = serde_json::from_str(stored).unwrap();
         list.merge(crashed(2, work(&poison)));
@@ -193,6 +216,20 @@ mod tests {
         list.expire(Timestamp(3) + WINDOW, &Vec::from_iter(list.clone().skipped()));
         assert!(list.skips(work(&poison)));
         list.expire(Timestamp(3) + WINDOW, &[]);
+        assert!(list.is_empty());
+    }
+
+    #[test]
+    fn crashes_on_one_object_after_another_pause_the_controller_and_blame_none() {
+        let mut list = CrashList::default();
+        for at in 0..10 {
+            assert!(list.paused().is_empty());
+            list.merge(crashed(at, work(&object(&(at / 2).to_string(), 1, ""))));
+        }
+        list.expire(Timestamp(8) + PAUSE, &[]);
+        assert_eq!(list.paused(), [("a".to_owned(), Timestamp(9) + PAUSE)].into());
+        assert!(list.skipped().is_empty());
+        list.expire(Timestamp(9) + PAUSE, &[]);
         assert!(list.is_empty());
     }
 }

@@ -72,10 +72,21 @@ impl ControllerGuard {
         self.has_crashes.load(Ordering::Relaxed) && self.crashes.borrow().isolates(controller)
     }
 
+    /// See [`CrashList::paused`].
+    pub fn is_paused(&self, controller: &str) -> bool {
+        self.has_crashes.load(Ordering::Relaxed) && self.crashes.borrow().paused().contains_key(controller)
+    }
+
     /// The lines for `shoal status`.
     pub fn alarms(&self, store: &Store) -> Vec<String> {
         let skips = self.active_skips(store).into_iter().map(|(work, _)| work.describe_skip());
-        self.is_disabled.then(|| DISABLED.to_owned()).into_iter().chain(skips).collect()
+        let paused = self.crashes.borrow().paused().into_iter().map(|(controller, end)| {
+            format!(
+                "{controller} keeps crashing, and is paused until {}; look for a recently changed object",
+                end.rfc3339()
+            )
+        });
+        self.is_disabled.then(|| DISABLED.to_owned()).into_iter().chain(paused).chain(skips).collect()
     }
 
     /// The skips whose key is unchanged in `store`, each with its object.

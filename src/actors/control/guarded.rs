@@ -35,15 +35,10 @@ impl Guarded<'_> {
         }
     }
 
-    /// See [`Controller::wakes`].
-    pub fn wakes(self, mut changed: Vec<&Object>, snapshot: &Snapshot, mut mark: impl FnMut(ObjectKey)) {
+    /// See [`Controller::wakes`]. It can read any object, so a crash names none.
+    pub fn wakes(self, mut changed: Vec<&Object>, snapshot: &Snapshot) -> Vec<ObjectKey> {
         changed.retain(|object| !self.guard.skips(self.work(Some(&object.key), Some(object))));
-        let mut wake = |objects: &[&Object]| {
-            let only = objects.first().copied().filter(|_| objects.len() == 1);
-            let work = self.work(only.map(|object| &object.key), only);
-            self.guard.run(work, || self.controller.wakes(objects, snapshot)).into_iter().for_each(&mut mark);
-        };
-        if self.guard.isolates(self.controller.name()) { changed.chunks(1).for_each(wake) } else { wake(&changed) }
+        self.guard.run(self.work(None, None), || self.controller.wakes(&changed, snapshot))
     }
 
     /// Limits the keys of one round to `capacity`, or to one while the cause of a crash is sought.
