@@ -5,6 +5,8 @@ mod cluster {
     pub mod apply;
     pub mod bad_input;
     pub mod command_line;
+    #[cfg(test)]
+    pub mod deep_input;
     pub mod definitions;
     pub mod down;
     pub mod events;

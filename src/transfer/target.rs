@@ -218,7 +218,7 @@ impl Location {
     fn remove(&self) -> io::Result<()> {
         match self.directory.child(&self.name)? {
             // Renames can nest a tree deeper than `MAX_DEPTH`.
-            Some(entry) if entry.metadata.is_dir() => shoal_world::directory::remove(self.path()),
+            Some(entry) if entry.metadata.is_dir() => shoal_world::directory::remove(&self.path()),
             Some(_) => fs::remove_file(self.path()),
             None => Ok(()),
         }

@@ -37,7 +37,9 @@ pub fn object(res: &Resource, meta: &Field, found: &mut Causes) {
     found.limit(&meta.get("generation"), Limit::NotNegative);
     labels(&meta.get("labels"), found);
     annotations(&meta.get("annotations"), found);
-    if matches!(res.id, id::DEPLOYMENTS | id::STATEFUL_SETS | id::DAEMON_SETS | id::JOBS) {
+    // A stored CronJob must still be able to create its Jobs.
+    let is_own_job = res.id == id::JOBS && !meta.get("ownerReferences").is_set();
+    if is_own_job || matches!(res.id, id::DEPLOYMENTS | id::STATEFUL_SETS | id::DAEMON_SETS) {
         dependencies(&meta.get("annotations"), found);
     }
     owners(&meta.get("ownerReferences"), found);

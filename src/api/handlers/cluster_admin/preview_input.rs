@@ -4,11 +4,12 @@ use serde_json::Value;
 
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::text;
+use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_kube::strategy::{self, Stamp};
 use shoal_kube::{default, validate};
 use shoal_model::{ObjectKey, Timestamp, Uid};
-use shoal_plan::Snapshot;
+use shoal_plan::{Snapshot, write};
 use shoal_registry::body_type::check_object;
 use shoal_registry::identity::Identity;
 use shoal_registry::options::FieldValidation;
@@ -25,6 +26,10 @@ pub(super) fn validate(key: &ObjectKey, object: &Value, snapshot: &Snapshot, use
     let mut completed = object.clone();
     default::apply(resource, &mut completed);
     if uid.is_empty() {
+        // Admission would set this.
+        if key.is(id::PODS) && text(&completed, "/spec/serviceAccountName").is_empty() {
+            write::set_at(&mut completed, &["spec", "serviceAccountName"], "default");
+        }
         // Only the copy gets this UID and time.
         let uid = Uid::random(&mut SeededEntropy::new(0).fork());
         let stamp = Stamp { now: Timestamp::default(), uid, suffix: "", requester: user };
@@ -42,7 +47,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use shoal_kube::resource::id;
 
     #[test]
     fn preview_input_is_validated_like_a_write() {
