@@ -20,7 +20,9 @@ async fn open() -> Store {
         disk: SimDisk::new(1).boot(),
         tasks: Default::default(),
     };
-    Store::open(StoreOptions::new(std::path::Path::new("/data"), "n1"), world).await.unwrap()
+    // While a thread writes, the paused clock would advance to the next compaction.
+    let options = StoreOptions::new(std::path::Path::new("/data"), "n1");
+    Store::open(StoreOptions { driver: shoal_store::Driver::Task, ..options }, world).await.unwrap()
 }
 
 async fn commit(store: &Store, resource: ResourceId, name: &str, action: OpAction) {
