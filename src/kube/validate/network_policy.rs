@@ -18,15 +18,13 @@ const SELECTOR_BYTES_PER_PEER: usize = 256;
 pub fn policy(policy: &Field, found: &mut Causes) {
     let spec = policy.get("spec");
     selector::selector(&spec.get("podSelector"), found);
-    let mut size = 0_usize;
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.get(direction).items() {
             rule.get("ports").items().for_each(|port| self::port(&port, found));
             rule.get(peers).items().for_each(|peer| self::peer(&peer, found));
-            size = size.saturating_add(rule_size(&rule.get(peers), &rule.get("ports")));
         }
     }
-    if size > MAX_POLICY_SIZE {
+    if size(&spec) > MAX_POLICY_SIZE {
         // The message omits the size, so that `validate::update` tolerates it in a stored policy that shrinks.
         let detail = format!(
             "the number of peers and `except` entries times the number of ports, summed over all rules, may not exceed \
@@ -39,6 +37,24 @@ pub fn policy(policy: &Field, found: &mut Causes) {
         return found.invalid(&types, "may not specify more than two policyTypes");
     }
     types.items().for_each(|kind| found.limit(&kind, Limit::OneOf(TYPES)));
+}
+
+/// A stored policy above the limit cannot grow.
+pub fn changed_policy(old: &Field, new: &Field, found: &mut Causes) {
+    let spec = new.get("spec");
+    if (MAX_POLICY_SIZE + 1..size(&spec)).contains(&size(&old.get("spec"))) {
+        found.forbidden(&spec, &format!("a policy above the size limit of {MAX_POLICY_SIZE} may not grow"));
+    }
+}
+
+fn size(spec: &Field) -> usize {
+    let mut size = 0_usize;
+    for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
+        for rule in spec.get(direction).items() {
+            size = size.saturating_add(rule_size(&rule.get(peers), &rule.get("ports")));
+        }
+    }
+    size
 }
 
 /// The number of matches that a node generates from a rule for each selected pod.
@@ -197,7 +213,7 @@ mod tests {
             };
             assert_eq!(create(resource, &with_ports(300)), Vec::new());
             assert!(create(resource, &with_ports(301))[0].message.contains("may not exceed 150000"));
-            for (old, new, causes) in [(300, 301, 1), (301, 301, 0), (302, 301, 0)] {
+            for (old, new, causes) in [(300, 301, 1), (301, 301, 0), (302, 301, 0), (301, 302, 1)] {
                 assert_eq!(update(resource, None, &with_ports(old), &with_ports(new)).len(), causes, "{old} to {new}");
             }
         }

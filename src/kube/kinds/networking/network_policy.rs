@@ -16,7 +16,13 @@ const COLUMNS: &[Column] =
     &[NAME, Column::text("Pod-Selector", "The label selector of the pods that the policy applies to."), AGE];
 
 pub(in crate::kinds) fn kind() -> Resource {
-    let rules = Plain { defaults, counted: &["spec"], validate: network_policy::policy, ..Plain::RULES };
+    let rules = Plain {
+        defaults,
+        counted: &["spec"],
+        validate: network_policy::policy,
+        change: network_policy::changed_policy,
+        ..Plain::RULES
+    };
     Resource {
         short_names: vec!["netpol"],
         printer: Printer::new(COLUMNS, cells),
