@@ -9,13 +9,13 @@ mod followed;
 pub mod history;
 pub mod host_network;
 pub mod joining;
+mod node_parts;
 pub mod rejoin;
 pub mod remembered;
 pub mod restart;
 mod undo;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -23,18 +23,18 @@ use ractor::{Actor, ActorRef, SpawnErr};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+pub use self::node_parts::NodeParts;
 use super::agent::images::NodeImages;
 use super::agent::parts::starts;
 use super::agent::sampler::UsageSampler;
 use super::agent::shutdown::MachineShutdown;
 use super::agent::state_guard::StateGuard;
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
-use super::agent::{Agent, AgentServices, ImagePuller, parts};
+use super::agent::{Agent, AgentServices};
 use super::autoscaling::host::AutoscalerHost;
 use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::senders;
 use super::control::crash_reports::CrashReports;
-use super::control::guard::ControllerGuard;
 use super::control::host::{self, Host};
 use super::control::leader_lease::LeaderLease;
 use super::cluster::admission_status::AdmissionReports;
@@ -46,61 +46,20 @@ use super::service::Service as Task;
 use super::supervisor::{self, Child, Supervisor};
 use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_api::gateway::NodeGateway;
-use shoal_api::server::service::{RequestLimits, Service};
+use shoal_api::server::service::Service;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
 use shoal_model::{CollectTree as _, ObjectKey, Revision};
-use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::placement;
 use shoal_plan as plan;
 use shoal_registry::Registry;
-use shoal_registry::admission::{self, ServiceAddresses};
+use shoal_registry::admission;
 use shoal_registry::authz::{self, Authorizer};
-use shoal_runtime::logs::LogSource;
-use shoal_runtime::probe::Prober;
-use shoal_runtime::volume::Volumes;
-use shoal_runtime::{ContainerRuntime, PodNetwork};
+use shoal_runtime::ContainerRuntime;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
-use shoal_world::World;
 use shoal_world::task::{Tasks, spawn_bounded};
-
-/// What a node is made of.
-pub struct NodeParts {
-    /// Clock, randomness, disk.
-    pub world: World,
-    /// The open store.
-    pub store: Store,
-    /// What is true of the node as a place to run pods.
-    pub agent: parts::NodeSettings,
-    /// Containers and images.
-    pub runtime: Arc<dyn ContainerRuntime>,
-    /// Addresses of pods.
-    pub network: Arc<dyn PodNetwork>,
-    /// Volumes and files of pods.
-    pub volumes: Arc<dyn Volumes>,
-    /// Probes over the network.
-    pub prober: Arc<dyn Prober>,
-    /// Pulls of images.
-    pub puller: Arc<ImagePuller>,
-    /// Logs of containers.
-    pub logs: Arc<dyn LogSource>,
-    /// Addresses that services are given.
-    pub services: ServiceAddresses,
-    /// Default tolerations, the restart grace, and which pods are fenced.
-    pub failure_policy: FailurePolicy,
-    /// The certificate that clients of the API must trust, PEM.
-    pub authority_pem: String,
-    /// Where pods and others reach the API.
-    pub endpoint: SocketAddr,
-    /// Bounds of the API.
-    pub limits: RequestLimits,
-    /// The other nodes; `None` for a node that is alone by design (the simulator's).
-    pub mesh: Option<Mesh>,
-    /// Decides what the controllers may work on.
-    pub guard: Arc<ControllerGuard>,
-}
 
 /// What a node's own children are made with, besides those that every node has.
 pub struct Core {
@@ -175,9 +134,7 @@ impl Node {
         more: impl FnOnce(&Core) -> Vec<Child> + Send,
     ) -> Result<Self, SpawnErr> {
         let cache = Arc::new(ObjectCache::new(followed::FOLLOWED).with_failure_policy(parts.failure_policy));
-        let rules = admission::standard(parts.services.clone(), parts.failure_policy, Arc::clone(&cache));
-        let catalog = Arc::clone(cache.snapshot().catalog());
-        let registry = Registry::new(parts.store.clone(), parts.world.clone(), rules, catalog);
+        let registry = registry(&parts, &cache);
         let authorizer = authz::standard(Arc::clone(&cache));
         let agent = agent_executor(&parts, &registry, &authorizer);
         let tokens = ServiceAccountTokens::new(Arc::clone(&registry));
@@ -283,6 +240,11 @@ impl Node {
 fn is_ready(node: &k8s_openapi::api::core::v1::Node) -> bool {
     let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions.into_iter().any(|one| one.type_ == "Ready" && one.status == "True")
+}
+
+fn registry(parts: &NodeParts, cache: &Arc<ObjectCache>) -> Arc<Registry> {
+    let rules = admission::standard(parts.services.clone(), parts.failure_policy, Arc::clone(cache));
+    Registry::new(parts.store.clone(), parts.world.clone(), rules, Arc::clone(cache.snapshot().catalog()))
 }
 
 /// How this node writes as itself; nodes that do not vote write through those that do.

@@ -154,7 +154,8 @@ fn control_characters_are_escaped_for_people_and_kept_for_programs() {
     let node = Node::start("hollow");
     let text = "a\x1b[2J\u{9b}b";
     node.eventually(&["get", "serviceaccount", "default"], |_| true);
-    node.kubectl(&["run", "p", &format!("--image={text}")]);
+    let spec = r#"{containers: [{name: c, image: "a\e[2J\x9bb"}]}"#;
+    node.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: p}}\nspec: {spec}"));
     let image = ".spec.containers[0].image";
     for command in [&["describe", "pod/p"][..], &["get", "pod/p", "-o", &format!("custom-columns=I:{image}")]] {
         let shown = node.shoal(command);
