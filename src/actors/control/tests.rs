@@ -1,6 +1,7 @@
 //! One controller against a small API whose writes come back late.
 
 mod bindings;
+mod slow_reconcile;
 mod slow_webhooks;
 
 use std::sync::Arc;

@@ -35,6 +35,7 @@ mod pod_certificates;
 mod pod_resize;
 mod pod_security;
 mod policies;
+mod previews;
 mod protobuf;
 mod quota;
 mod request_metrics;

@@ -13,12 +13,13 @@ use shoal_mesh::member::{Life, Member, Meta, View};
 use shoal_model::{NodeId, Timestamp};
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
+use shoal_plan::explain::Planner;
 use shoal_registry::store_failure;
 use shoal_store as store;
 
 /// Writes down what it is asked.
 #[derive(Default)]
-pub struct Fake(Mutex<Vec<String>>);
+pub struct Fake(Mutex<Vec<String>>, pub Mutex<Option<Arc<dyn Planner>>>);
 
 impl Fake {
     #[allow(clippy::unnecessary_wraps, clippy::needless_pass_by_value, reason = "the form of the trait's answers")]
@@ -48,6 +49,10 @@ impl ClusterAdmin for Fake {
 
     async fn drain(&self, name: &str, step: DrainStep) -> Result<Option<DrainProgress>, Status> {
         self.done(format!("drain {name} {step:?}")).map(|_| Some(DrainProgress::default()))
+    }
+
+    fn planner(&self) -> Option<Arc<dyn Planner>> {
+        self.1.lock().clone()
     }
 
     fn fingerprint(&self) -> String {
