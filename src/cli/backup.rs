@@ -22,7 +22,7 @@ use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 
-use self::progress::{PhaseProgress, format_size};
+use self::progress::{PhaseProgress, describe_size};
 pub use self::restore::restore;
 use super::actors::QUORUM;
 use super::arguments::backup::BackupFlags;
@@ -167,7 +167,7 @@ async fn fetch_into(
     loop {
         let read = stream.read(&mut chunk).await?;
         received += read as u64;
-        progress.show(|| format!("received {} of the cluster's objects", format_size(received)));
+        progress.show(|| format!("received {} of the cluster's objects", describe_size(received)));
         if read == 0 {
             return file.finish().map_err(unwritable);
         }

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::progress::{PhaseProgress, format_size};
+use super::progress::{PhaseProgress, describe_size};
 use crate::arguments::backup::S3Flags;
 use crate::client::{Session, escape};
 use crate::failure::Failure;
@@ -114,6 +114,6 @@ impl VolumeHosts for ApiHosts<'_> {
     fn report_progress(&self, bytes: u64) {
         let (progress, total) = &mut *self.progress.lock();
         *total = total.saturating_add(bytes);
-        progress.show(|| format!("processed {} of volume data", format_size(*total)));
+        progress.show(|| format!("processed {} of volume data", describe_size(*total)));
     }
 }

@@ -49,3 +49,16 @@ pub(super) fn format_size(bytes: u64) -> String {
     let unit = units.iter().find(|(_, factor)| bytes >= *factor);
     unit.map_or_else(|| bytes.to_string(), |(unit, factor)| format!("{}{unit}", bytes / factor))
 }
+
+/// Like [`format_size`], for a sentence, in which a bare number would read as a count.
+pub(super) fn describe_size(bytes: u64) -> String {
+    if bytes < 1 << 10 { format!("{bytes}B") } else { format_size(bytes) }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn size_in_a_sentence_always_has_a_unit() {
+        assert_eq!([28, 1023, 1024].map(super::describe_size), ["28B", "1023B", "1Ki"]);
+    }
+}

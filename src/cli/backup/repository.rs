@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 
 use super::access::{ApiHosts, read_repository_flags};
-use super::progress::format_size;
+use super::progress::{describe_size, format_size};
 use crate::arguments::backup::BackupFlags;
 use crate::client::{self, Session};
 use crate::failure::{FAILED, Failure};
@@ -112,8 +112,8 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
             state(manifest),
             manifest.id,
             counted(manifest.volumes.len(), "volume"),
-            format_size(manifest.size_bytes()),
-            format_size(manifest.added_bytes())
+            describe_size(manifest.size_bytes()),
+            describe_size(manifest.added_bytes())
         );
     }
     for OmittedVolume { name, claim, reason } in &manifest.skipped {

@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::access::{ApiHosts, read_repository_flags};
-use super::progress::format_size;
+use super::progress::describe_size;
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
@@ -77,7 +77,7 @@ impl ChosenBackup {
             return Err(advice(&format!("the repository has an unreadable backup ({problem})")));
         }
         let manifest = choose(&listing.backups, flags.backup.as_deref()).map_err(|why| advice(&why))?.clone();
-        eprintln!("using backup {} with {} of volume data", manifest.id, format_size(manifest.size_bytes()));
+        eprintln!("using backup {} with {} of volume data", manifest.id, describe_size(manifest.size_bytes()));
         if let Some(newer) = listing.backups.last().filter(|last| flags.backup.is_none() && last.id != manifest.id) {
             eprintln!("note: backup {} is newer but partial; --backup selects it", newer.id);
         }
@@ -200,7 +200,7 @@ impl<'a> VolumeRestore<'a> {
         for (volume, content) in volumes {
             let planned = self.outcomes.get(&volume.name).map_or(VolumeAction::Restore, |outcome| outcome.action);
             self.hosts.erase_progress();
-            eprintln!("restoring {} of {} on node {}", format_size(content.size_bytes), volume.claim, volume.node);
+            eprintln!("restoring {} of {} on node {}", describe_size(content.size_bytes), volume.claim, volume.node);
             let result = self.coordinator.restore(volume, content, planned == VolumeAction::Overwrite).await;
             let action = result.map(|is_written| if is_written { planned } else { VolumeAction::Keep });
             outcomes.push(VolumeOutcome::new(volume, action));
