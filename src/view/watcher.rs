@@ -146,7 +146,10 @@ impl Watcher {
             self.retry_at = None;
         } else {
             let delay = RETRY.delay(self.failures);
-            tracing::warn!(scope = ?self.watched, %error, ?delay, "failed to watch the store; retrying");
+            // A node that stops closes its store first, which ends every watch once.
+            if self.failures > 0 || !matches!(error, Error::Unavailable) {
+                tracing::warn!(scope = ?self.watched, %error, ?delay, "failed to watch the store; retrying");
+            }
             self.retry_at = Some(Instant::now() + delay);
         }
         self.failures = self.failures.saturating_add(1);
