@@ -19,7 +19,6 @@ use tokio_rustls::TlsConnector;
 pub const HTTP3_CONTROL: &[u8] = b"\0\x04\x03\x06\x7f\xff";
 /// The largest UDP payload over IPv4.
 pub const MAX_DATAGRAM_BYTES: usize = 65_507;
-const H3_NO_ERROR: u32 = 0x100;
 /// The time for a handshake or a transfer, in addition to [`Peer::wait`].
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -96,7 +95,6 @@ impl Peer {
             tokio::io::copy(&mut receive, &mut reply).await.ok()
         };
         self.bounded(exchange).await;
-        endpoint.close(H3_NO_ERROR.into(), b"");
         reply
     }
 
@@ -158,7 +156,7 @@ pub fn http2_get(host: &str, path: &str) -> Vec<u8> {
 pub fn http3_get(host: &str, path: &str) -> Vec<u8> {
     // Indexes in the static table of RFC 9204.
     let fields = [vec![0, 0, 0xd1, 0xd7], field(0x50, host), field(0x51, path)].concat();
-    [vec![1], (0x4000 | fields.len() as u16).to_be_bytes().to_vec(), fields].concat()
+    [vec![1], (fields.len() as u16 | 0x4000).to_be_bytes().to_vec(), fields].concat()
 }
 
 /// Whether `reply` contains `part`, which must not be empty.

@@ -1,15 +1,20 @@
 //! Traffic and Secrets that reach the DNS server and the proxy, and packets to a sleeping Service.
 #![no_main]
 
+#[path = "edge/dns_sockets.rs"]
+mod dns_sockets;
+#[path = "edge/ports.rs"]
+mod ports;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock, Mutex};
-use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 use shoal_edge::dns::{self, DnsOptions, DnsServer};
 use shoal_edge::ingress::materials::{self, ObjectData};
 use shoal_edge::ingress::{self, EndpointsNow, IngressConfig, IngressProxy};
+use shoal_fuzz::peer::Peer;
 use shoal_fuzz::{block_on, pem, sandbox, split};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -19,9 +24,9 @@ use shoal_plan::net::services::Services;
 use shoal_route::backend::ServicePort;
 use shoal_route::table::MaterialKind;
 use shoal_runtime::network::services::hold::SynPacket;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::net::TcpListener;
+
+use dns_sockets::Transport;
 
 /// Separates the parts of an input.
 const SEPARATOR: &[u8] = b"~~~~";
@@ -66,49 +71,53 @@ shoal_fuzz::entry_points!(
     dns_message => MESSAGES,
     |bytes| connect(80, bytes) => EXCHANGES,
     |bytes| connect(PROXIED_PORT, bytes) => PROXIED,
-    |bytes| connect(443, bytes) => [CLIENT_HELLO],
+    |bytes| connect(443, bytes) => [CLIENT_HELLO.to_vec(), ports::handshake_seed()],
     der => [certificate_and_key()],
     secret => [PASSWORDS.to_owned(), pem("CERTIFICATE", split(&certificate_and_key(), SEPARATOR).0)],
     |bytes| drop(SynPacket::parse(bytes)) => [SYN],
+    ports::tls => ports::tls_seeds(),
+    ports::client_certificate => [ports::certificate()],
+    ports::http3 => ports::http3_seeds(),
+    ports::quic_packet => [ports::quic_packet_seed()],
+    ports::udp => ["a~~~~b"],
+    |bytes| connect(ports::HEALTH_PORT, bytes) => [ports::GET],
+    |bytes| dns_sockets::query(Transport::Udp, bytes) => dns_sockets::seeds(Transport::Udp),
+    |bytes| dns_sockets::query(Transport::Tcp, bytes) => dns_sockets::seeds(Transport::Tcp),
 );
 
 /// The input is a query, followed by the response of the upstream server.
 fn dns_message(bytes: &[u8]) {
-    static SERVER: LazyLock<Arc<DnsServer>> = LazyLock::new(|| {
-        let options = DnsOptions {
-            domain: "cluster.local".into(),
-            clients: "10.0.0.0/8".parse().expect("the range is valid"),
-            resolv_conf: "/dev/null".into(),
-            own: Vec::new(),
-            node_addresses: Vec::new(),
-        };
-        let server = DnsServer::new(options, &sandbox::world());
-        server.set_zone(shoal_plan::net::names::zone_of(&cluster()));
-        server
-    });
+    static SERVER: LazyLock<Arc<DnsServer>> = LazyLock::new(|| dns_server("/dev/null"));
     let (query, upstream) = split(bytes, SEPARATOR);
     dns::fuzz::answer(&SERVER, query, &upstream[..upstream.len().min(usize::from(u16::MAX))]);
 }
 
-/// Sends the first part of the input to the proxy. The backend responds with the second part.
+fn dns_server(resolv_conf: &str) -> Arc<DnsServer> {
+    let options = DnsOptions {
+        domain: "cluster.local".into(),
+        clients: "10.0.0.0/8".parse().expect("the range is valid"),
+        resolv_conf: resolv_conf.into(),
+        own: Vec::new(),
+        node_addresses: Vec::new(),
+    };
+    let server = DnsServer::new(options, &sandbox::world());
+    server.set_zone(shoal_plan::net::names::zone_of(&cluster()));
+    server
+}
+
+/// Sends the first part of the input to a TCP port. The backend responds with the second part.
 fn connect(port: u16, bytes: &[u8]) {
+    let request = prepare(bytes);
+    block_on(Peer::at(port).tcp(request));
+}
+
+/// Starts the servers once, gives the second part of the input to the backend, and returns the first part.
+fn prepare(bytes: &[u8]) -> &[u8] {
     static STARTED: LazyLock<()> = LazyLock::new(|| block_on(start()));
     LazyLock::force(&STARTED);
     let (request, response) = split(bytes, SEPARATOR);
     *RESPONSE.lock().expect("a panic aborts") = response.to_vec();
-    block_on(async {
-        let mut stream = TcpStream::connect(SocketAddr::from((HOST, port))).await.expect("the proxy listens");
-        // Connections in TIME_WAIT would exhaust the ports.
-        let _ = stream.set_zero_linger();
-        let exchange = async {
-            stream.write_all(request).await?;
-            // The end of the stream cancels a request, so the proxy first gets time to forward it.
-            let _ = timeout(Duration::from_millis(5), stream.read_u8()).await;
-            stream.shutdown().await?;
-            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
-        };
-        let _ = timeout(Duration::from_millis(200), exchange).await;
-    });
+    request
 }
 
 async fn start() {
@@ -117,6 +126,7 @@ async fn start() {
     let mut config = IngressConfig { routes: routes.expect("the Ingresses are served"), ..IngressConfig::default() };
     let users = ObjectData::from([("auth".to_owned(), Bytes::from(PASSWORDS))]);
     config.materials.insert((ObjectKey::new(id::SECRETS, "a", "a"), MaterialKind::PasswordFile), users);
+    ports::configure(&mut config);
     let backend = SocketAddr::from((HOST, BACKEND_PORT));
     let addresses: Arc<[SocketAddr]> = Arc::new([backend]);
     let endpoints: EndpointsNow = Arc::new(move |_: &ServicePort| Arc::clone(&addresses));
@@ -127,6 +137,9 @@ async fn start() {
         }
         let proxy = IngressProxy::new(Arc::clone(&endpoints), 0);
         proxy.configure(config);
+        if port == 443 {
+            ports::start(Arc::clone(&proxy)).await;
+        }
         let listener = TcpListener::bind(SocketAddr::from((HOST, port))).await.expect("the port is free");
         tokio::spawn(ingress::fuzz::accept(proxy, listener, served));
     }
@@ -137,9 +150,10 @@ async fn start() {
             tokio::spawn(sandbox::respond(stream, response));
         }
     });
+    ports::check().await;
 }
 
-/// A Service, an Ingress for the host `a`, and an Ingress with basic authentication for the host `b`.
+/// A Service, and Ingresses for the hosts `a`, `b` (basic authentication) and `c` (client certificates).
 fn cluster() -> Snapshot {
     let mut snapshot = Snapshot::default();
     let mut put = |resource: ResourceId, namespace: &str, name: &str, annotations: Value, spec: Value| {
@@ -153,7 +167,12 @@ fn cluster() -> Snapshot {
     put(id::SERVICES, "a", "a", json!({}), service);
     let protected =
         json!({ "nginx.ingress.kubernetes.io/auth-type": "basic", "nginx.ingress.kubernetes.io/auth-secret": "a" });
-    for (host, annotations) in [("a", json!({})), ("b", protected)] {
+    let mutual = json!({
+        "nginx.ingress.kubernetes.io/auth-tls-secret": "a/a",
+        "nginx.ingress.kubernetes.io/auth-tls-verify-client": "optional_no_ca",
+        "nginx.ingress.kubernetes.io/auth-tls-pass-certificate-to-upstream": "true",
+    });
+    for (host, annotations) in [("a", json!({})), ("b", protected), ("c", mutual)] {
         let backend = json!({ "service": { "name": "a", "port": { "number": 80 } } });
         let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
         let rules = json!([{ "host": host, "http": { "paths": paths } }]);

@@ -1,11 +1,13 @@
-//! The DNS server without its sockets, for the fuzz target `edge`.
+//! The DNS server with and without its sockets, for the fuzz target `edge`.
+
+use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use super::answer::Answered;
 use super::cache::{Age, AnswerCache, CacheKey, limit_ttls};
 use super::decode::{decode_query, decode_response};
-use super::{DnsServer, probe, wire};
+use super::{DnsServer, DnsSockets, probe, wire};
 
 /// Answers `query`. If the server would forward it, `upstream` is the response of the upstream server.
 pub fn answer(server: &DnsServer, query: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
@@ -27,4 +29,10 @@ pub fn answer(server: &DnsServer, query: &[u8], upstream: &[u8]) -> Option<Vec<u
     };
     drop(server.encode(&request, response.clone(), u16::MAX));
     Some(server.encode(&request, response, wire::max_udp_bytes(&request)))
+}
+
+/// Answers queries and liveness probes at `sockets`.
+pub async fn serve(server: Arc<DnsServer>, sockets: DnsSockets) -> std::io::Result<()> {
+    server.node.get_or_init(|| "n1".to_owned());
+    Box::pin(server.serve(sockets)).await
 }
