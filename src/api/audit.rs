@@ -5,6 +5,8 @@
 //! - `metrics` exports Kubernetes' counters.
 
 mod file;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod metrics;
 mod setup;
 mod webhook;

@@ -2,6 +2,8 @@
 //!
 //! Nothing runs until a caller asks. A node of a release without the page returns `NotFound`.
 
+#[cfg(feature = "fuzz")]
+mod fuzz;
 #[cfg(test)]
 pub(crate) mod tests;
 

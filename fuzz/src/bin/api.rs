@@ -3,8 +3,10 @@
 //! An input is `METHOD URL`, header lines, an empty line and the body.
 #![no_main]
 
+#[path = "api/server.rs"]
+mod server;
+
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -22,16 +24,12 @@ use shoal_api::gateway::{ContainerRef, LogOptions, NodeGateway, PodConnection};
 use shoal_api::request::body::{self, Body};
 use shoal_api::request::peer::{ConnectionOrigin, Peer};
 use shoal_api::request::request_info::RequestInfo;
-use shoal_api::server::service::{RequestLimits, Service};
-use shoal_fuzz::{block_on, owned, sandbox, split};
+use shoal_api::server::service::Service;
+use shoal_fuzz::{block_on, owned, split};
 use shoal_kube::protobuf;
 use shoal_kube::status::Status;
-use shoal_registry::admission::{self, DefaultToleration, ServiceAddresses};
 use shoal_registry::identity::Identity;
 use shoal_registry::query::Query;
-use shoal_registry::{Registry, authz};
-use shoal_store::{Store, StoreOptions};
-use shoal_view::ObjectCache;
 use shoal_world::exec::{ExecSession, ExecSpec};
 
 /// The listener's limit for HTTP/1.1.
@@ -136,18 +134,7 @@ fn parse(bytes: &[u8]) -> Option<Request<Body>> {
 }
 
 async fn start() -> Arc<Service> {
-    let world = sandbox::world();
-    let directory = Path::new(sandbox::SCRATCH).join("store");
-    std::fs::create_dir(&directory).expect("the tmpfs is writable");
-    let store =
-        Store::open(StoreOptions::new(directory.as_path(), "n1"), world.clone()).await.expect("the store opens");
-    store.raise_level().await.expect("the store is writable");
-    let objects = Arc::<ObjectCache>::default();
-    let toleration = DefaultToleration { wait: Duration::from_secs(5) };
-    let chain = admission::standard(ServiceAddresses::default(), toleration, objects.clone());
-    let registry = Registry::new(store, world, chain, Arc::default());
-    let authorizer = authz::standard(objects.clone());
-    let service = Service::new(registry, Arc::new(NoNodes), authorizer, objects.clone(), &RequestLimits::default());
+    let (service, objects, _) = server::start("store", Arc::new(NoNodes)).await;
     populate(&service).await;
     objects.relist(service.registry.store()).expect("the store is readable");
     // The target would test little if the users were not authorized.

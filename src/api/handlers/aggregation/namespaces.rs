@@ -3,6 +3,9 @@
 //! The namespace controller is pure and sees only the store. This task runs beside it and publishes each result as an
 //! input, without which the controller does not finalize a namespace.
 
+#[cfg(feature = "fuzz")]
+mod fuzz;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
