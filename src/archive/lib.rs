@@ -20,6 +20,8 @@ mod directory;
 mod error;
 mod extract;
 mod files;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod job;
 mod location;
 mod lock;

@@ -14,6 +14,8 @@ use shoal_node::selinux::{ContainerContexts, SeLinuxOptions};
 
 use crate::container::ContainerSpec;
 use crate::error::Error;
+#[cfg(feature = "fuzz")]
+pub use relabel::fuzz;
 
 /// The mount point of selinuxfs.
 const FILE_SYSTEM: &str = "/sys/fs/selinux";

@@ -15,6 +15,8 @@ mod ephemeral;
 mod file_system;
 pub(crate) mod freeze;
 mod freeze_gate;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 pub mod hollow;
 mod host;
 mod huge_pages;

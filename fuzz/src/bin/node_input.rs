@@ -1,30 +1,39 @@
-//! Input that a node reads from pull Secrets, images, pods and the source of a volume move.
+//! Input that a node reads from pull Secrets, registries, images, pods, plugins and the source of a volume move.
 #![no_main]
+
+#[path = "node_input/confined.rs"]
+mod confined;
+#[path = "node_input/plugins.rs"]
+mod plugins;
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
+use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use confined::{SEPARATOR, confined, next_part};
+use futures::TryStreamExt as _;
 use serde_json::json;
 use shoal_fuzz::sandbox::{self, in_empty_directory};
 use shoal_fuzz::{block_on, split};
 use shoal_model::Timestamp;
+use shoal_runtime::PullAuth;
 use shoal_runtime::cdi::SpecCache;
 use shoal_runtime::container::Security;
-use shoal_runtime::images::registry::DockerConfig;
+use shoal_runtime::images::registry::{DockerConfig, Registries};
 use shoal_runtime::images::{archive, layer};
 use shoal_runtime::logs::cri::{LogLine, Splitter, Stream};
+use shoal_runtime::logs::{LogFiles, LogSource as _, ReadOptions};
 use shoal_runtime::oci::user::Database;
 use shoal_runtime::probe::{NetProber, Prober as _, Target};
 use shoal_transfer::{CopyTarget, FrameCodec, FrameSink as _};
+use shoal_world::directory::Directory;
 use tokio::net::TcpListener;
 
-/// Separates the parts of an input.
-const SEPARATOR: &[u8] = b"~~~~";
 /// Larger archives are valid, but take too long.
 const MAX_UNPACKED_BYTES: u64 = 4 << 20;
-/// The probed server listens in the sandbox's network.
+/// The probed server and the registry listen in the sandbox's network.
 const HOST: &str = "127.0.0.1";
 const PORT: u16 = 8080;
 
@@ -40,6 +49,17 @@ const CDI: [&str; 2] = [
     "cdiVersion: 0.6.0\nkind: a.example/b\ncontainerEdits: &a\n  deviceNodes: [{path: /a, fileMode: 0666}]\n\
      devices:\n- name: a\n  containerEdits: *a\n",
 ];
+const ROUTE_PROBES: [&[u8]; 2] = [
+    b"\x45\0\0\x2c\0\0\x40\0\x40\x01\0\0\x0a\0\0\x01\x0a\0\x01\x01\x08\0\0\0SH\0\0shpr\0\0\0\0abcdefgh",
+    b"\x60\0\0\0\0\x18\x3a\x40abcdefghijklmnopabcdefghijklmnoq\x81\0\0\0SH\0\0shpr\x01\0\0\0abcdefgh",
+];
+const LOG_FILES: &[u8] = b"\x1f\x09\xff2026-01-01T00:00:00Z stdout P a\n~~~~2026-01-01T00:00:01Z stderr F b\n";
+const REGISTRY: &[u8] = b"user~~~~HTTP/1.0 401 No\r\n\
+    www-authenticate: Basic realm=a, Bearer realm=\"http://127.0.0.1:8080/t\",service=\"a\",scope=\"a b\"\r\n\r\n\
+    ~~~~HTTP/1.0 200 OK\r\n\r\n{\"token\":\"xyz\",\"access_token\":\"b\"}\
+    ~~~~HTTP/1.0 307 Moved\r\nlocation: /b\r\n\r\n\
+    ~~~~HTTP/1.0 200 OK\r\ndocker-content-digest: sha256:0\r\n\r\n\
+    ~~~~HTTP/1.0 429 Later\r\nretry-after: 99\r\n\r\n{\"errors\":[{\"message\":\"xyz\"}]}";
 
 shoal_fuzz::entry_points!(
     pull_secret => [PULL_SECRET],
@@ -51,6 +71,14 @@ shoal_fuzz::entry_points!(
     |bytes| probe(&Target::Grpc { host: HOST.into(), port: PORT, service: String::new() }, bytes) => [GRPC],
     cdi => CDI,
     volume_move => [frames()],
+    route_probe => ROUTE_PROBES,
+    termination_message => ["a".repeat(4097)],
+    log_files => [LOG_FILES],
+    registry => [REGISTRY],
+    plugins::request => plugins::requests(),
+    plugins::csi => [plugins::CSI],
+    plugins::device => [plugins::device_responses()],
+    plugins::dra => [plugins::DRA],
 );
 
 /// The first line is the image.
@@ -108,6 +136,68 @@ fn log(bytes: &[u8]) {
         output.extend(line.full.then_some(b'\n'));
     }
     assert!(output == bytes, "the log differs from the output");
+}
+
+/// Three bytes select the options. A rotated file and the current file follow.
+fn log_files(bytes: &[u8]) {
+    let [flags, lines, limit, files @ ..] = bytes else { return };
+    let options = ReadOptions {
+        follow: flags & 1 != 0,
+        timestamps: flags & 2 != 0,
+        tail_lines: (flags & 4 != 0).then_some(u64::from(*lines)),
+        since: (flags & 8 != 0).then_some(Timestamp(1)),
+        limit_bytes: (flags & 16 != 0).then_some(u64::from(*limit)),
+    };
+    let (rotated, current) = split(files, SEPARATOR);
+    confined(bytes == LOG_FILES, async |directory: &Path| {
+        let logs = directory.join("pod/container");
+        fs::create_dir_all(&logs).expect("the tmpfs is writable");
+        fs::write(logs.join("0.log.1"), rotated).expect("the tmpfs is writable");
+        fs::write(logs.join("0.log"), current).expect("the tmpfs is writable");
+        let mut chunks = LogFiles.read(&logs.join("0.log"), &options).expect("the log exists");
+        let mut output: Vec<u8> = Vec::new();
+        while let Some(chunk) = chunks.try_next().await.expect("the log is readable") {
+            output.extend_from_slice(&chunk);
+        }
+        assert!(output.len() as u64 <= options.limit_bytes.unwrap_or(u64::MAX), "the output exceeds the limit");
+        output.ends_with(b" ab\n")
+    });
+}
+
+fn termination_message(bytes: &[u8]) {
+    in_empty_directory(|directory| {
+        fs::write(directory.join("a"), bytes).expect("the tmpfs is writable");
+        let message = Directory::open(directory).and_then(|files| shoal_runtime::volume::fuzz::tail(&files, "a", 4096));
+        assert_eq!(message.expect("the file is readable"), &bytes[bytes.len().saturating_sub(4096)..]);
+    });
+}
+
+fn route_probe(bytes: &[u8]) {
+    let is_probe = shoal_runtime::network::routes::fuzz::decode(bytes);
+    assert!(is_probe || !ROUTE_PROBES.contains(&bytes), "the seed was rejected");
+}
+
+/// The first part is the user name. Each further part is the response on one connection.
+fn registry(bytes: &[u8]) {
+    let (user, responses) = split(bytes, SEPARATOR);
+    let auth = PullAuth { username: String::from_utf8_lossy(user).into_owned(), password: "secret".into() };
+    // The changed root directory hides the host's registry settings and credentials.
+    confined(bytes == REGISTRY, async |_: &Path| {
+        let listener = TcpListener::bind((HOST, PORT)).await.expect("the port is free");
+        let serve = async {
+            let mut remaining = responses;
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(sandbox::respond(stream, next_part(&mut remaining).to_vec()));
+            }
+        };
+        let (registries, image) = (Arc::new(Registries::default()), format!("{HOST}:{PORT}/a:b"));
+        let result = tokio::select! {
+            () = serve => return false,
+            result = registries.resolve(&image, Some(&auth), None) => result,
+        };
+        // The seed's error repeats its token.
+        result.is_err_and(|error| error.to_string().contains("<redacted>"))
+    });
 }
 
 /// The first line is the image's `USER`. The files `passwd` and `group` follow.

@@ -29,6 +29,8 @@ use netlink::Kernel;
 use shoal_node::net::routes::paths::PeerPath;
 use shoal_node::net::routes::{self, Leg, OverlaySettings, RefusedRoute, RouteChange, RouteTable};
 
+#[cfg(feature = "fuzz")]
+pub use probe::fuzz;
 pub use shoal_node::net::routes::paths::Routing;
 pub use shoal_node::net::routes::{PeerRoute, Reason};
 

@@ -1,5 +1,8 @@
 //! Gives the files of a volume an SELinux label. It follows no symbolic link and enters no other file system.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::ffi::CString;
 use std::fs;
 use std::io;

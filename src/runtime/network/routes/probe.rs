@@ -4,6 +4,9 @@
 //! path that the routes do not take yet, so it is sent to an explicit next hop. It is received from a rule in the prerouting
 //! hook: after the host's ingress filters, which pod traffic must pass too, but before `rp_filter`.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
