@@ -23,6 +23,8 @@ use futures::FutureExt as _;
 
 use self::inventory::CertificateInventory;
 use self::metrics::{ExpiryMetrics, OrderCounters};
+#[cfg(feature = "fuzz")]
+pub use self::{account::fuzz::call_acme_server, probe::fuzz::probe_proxy};
 use crate::autoscaling::host::AutoscalerHost;
 use crate::supervisor::Child;
 use shoal_api::server::service::Service;

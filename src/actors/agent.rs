@@ -55,6 +55,8 @@ use super::supervisor::Child;
 pub use gateway::LocalGateway;
 pub use message::Message;
 pub use parts::{MachineFacts, NodeSettings, Quorum};
+#[cfg(feature = "fuzz")]
+pub use probing::fuzz::read_probe_output;
 pub use puller::ImagePuller;
 use roster::Roster;
 pub use services::AgentServices;

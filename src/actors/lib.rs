@@ -13,6 +13,8 @@ pub mod control;
 pub mod edge_probe;
 pub mod edge_process;
 pub mod executor;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 mod kubelet;
 pub mod liveness;
 pub mod network;

@@ -2,6 +2,9 @@
 //!
 //! `quic` is the real one, `memory` joins nodes of one process (tests), the simulator brings a third with faults.
 
+#[cfg(feature = "fuzz")]
+mod fuzz;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

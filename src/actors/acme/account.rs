@@ -1,5 +1,8 @@
 //! The ACME account: its key in a Secret, and its registration with the configured server.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! The probes go to the nodes' own addresses, not to the host names, so they do not depend on public DNS or NAT.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Connects `instant-acme` to the node's HTTPS client, and exposes the parts of responses that the library drops.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;

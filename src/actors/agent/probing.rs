@@ -1,5 +1,8 @@
 //! Runs probes and hooks: over the network, or as a process in the container.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction};

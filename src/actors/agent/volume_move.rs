@@ -19,6 +19,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 use self::mover::VolumeMover;
+#[cfg(feature = "fuzz")]
+pub use self::receive::fuzz::receive_volume;
 use super::services::AgentServices;
 use crate::service::Service;
 use crate::supervisor::Child;

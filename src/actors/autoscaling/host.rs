@@ -3,6 +3,9 @@
 //! The loops have no Lease of their own. They run under that of the `placement` actor, which follows the leader, so a
 //! cluster without autoscalers stores nothing for them. A loop is dropped with all its state when the epoch changes.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::pin::pin;
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! The checks that a binary passes on each node before any node restarts.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;

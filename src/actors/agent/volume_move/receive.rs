@@ -1,5 +1,8 @@
 //! The target's end of a transfer. It writes only to the staging area; the copy becomes the volume after the commit.
 
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
+
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
