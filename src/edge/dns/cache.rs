@@ -13,6 +13,9 @@ use super::exchange::UpstreamQuery;
 const MAX_TTL: u32 = 30;
 /// How long after its expiry a response may be served (RFC 8767).
 const MAX_STALE: Duration = Duration::from_hours(24);
+/// Limits the total size of the responses, because a pod can query a server that makes each one as large as possible.
+const MAX_AVERAGE_BYTES: usize = 256;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Everything in a query that affects the response.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,11 +31,13 @@ struct Entry {
     message: Message,
     stored: Instant,
     lifetime: Duration,
+    wire_bytes: usize,
 }
 
 /// Responses by query. The oldest entry is evicted first.
 pub struct AnswerCache {
     capacity: usize,
+    wire_bytes: usize,
     entries: BTreeMap<CacheKey, Entry>,
     order: VecDeque<CacheKey>,
 }
@@ -61,7 +66,7 @@ impl CacheKey {
 impl AnswerCache {
     /// An empty cache for at most `capacity` responses.
     pub fn new(capacity: usize) -> Self {
-        Self { capacity, entries: BTreeMap::new(), order: VecDeque::new() }
+        Self { capacity, wire_bytes: 0, entries: BTreeMap::new(), order: VecDeque::new() }
     }
 
     /// A response with its remaining TTLs.
@@ -86,12 +91,16 @@ impl AnswerCache {
         if lifetime.is_zero() && !self.entries.contains_key(key) {
             return;
         }
-        if self.entries.insert(key.clone(), Entry { message: message.clone(), stored: now, lifetime }).is_none() {
-            self.order.push_back(key.clone());
+        let wire_bytes = message.to_vec().map_or(MAX_RESPONSE_BYTES, |encoded| encoded.len());
+        self.wire_bytes += wire_bytes;
+        match self.entries.insert(key.clone(), Entry { message: message.clone(), stored: now, lifetime, wire_bytes }) {
+            Some(replaced) => self.wire_bytes -= replaced.wire_bytes,
+            None => self.order.push_back(key.clone()),
         }
-        while self.entries.len() > self.capacity {
+        let max_bytes = (self.capacity * MAX_AVERAGE_BYTES).max(MAX_RESPONSE_BYTES);
+        while self.entries.len() > self.capacity || self.wire_bytes > max_bytes {
             let Some(oldest) = self.order.pop_front() else { return };
-            self.entries.remove(&oldest);
+            self.wire_bytes -= self.entries.remove(&oldest).map_or(0, |entry| entry.wire_bytes);
         }
     }
 }
@@ -115,4 +124,25 @@ fn lifetime(message: &Message) -> Duration {
     });
     let seconds = message.answers.iter().map(|record| record.ttl).chain(negative_ttls).min();
     Duration::from_secs(seconds.unwrap_or_default().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::rr::Name;
+    use hickory_proto::rr::rdata::TXT;
+
+    use super::*;
+
+    #[test]
+    fn large_responses_evict_by_size() {
+        let mut response = Message::query();
+        response.add_answer(Record::from_rdata(Name::root(), 30, RData::TXT(TXT::new(vec!["x".repeat(249); 240]))));
+        let key = |record_type| CacheKey { name: ".".into(), record_type, dnssec_ok: false, checking_disabled: false };
+        let (mut cache, now) = (AnswerCache::new(1000), Instant::now());
+        for record_type in [1, 2, 3, 4, 5, 6, 6, 6] {
+            cache.put(&key(record_type), &response, now);
+        }
+        let kept: Vec<u16> = (1..=6).filter(|number| cache.get(&key(*number), now, Age::Fresh).is_some()).collect();
+        assert_eq!(kept, [3, 4, 5, 6]);
+    }
 }

@@ -27,6 +27,7 @@ const MAX_WAITING: usize = 4096;
 const MAX_CONNECTIONS: usize = 512;
 /// How long a connection may be idle.
 const IDLE: Duration = Duration::from_secs(10);
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Where a server listens.
 pub struct DnsSockets {
@@ -84,7 +85,7 @@ impl DnsSockets {
 }
 
 impl DnsServer {
-    /// Answers at both sockets until one of them fails, or until the server has drained.
+    /// Answers at both sockets until the UDP socket fails, or until the server has drained.
     ///
     /// # Errors
     /// The failure.
@@ -174,7 +175,11 @@ impl DnsServer {
                 while open.join_next().await.is_some() {}
                 return Ok(());
             };
-            let (stream, from) = accepted?;
+            // An error, such as a lack of descriptors, must not end the service over UDP.
+            let Ok((stream, from)) = accepted else {
+                tokio::time::sleep(ACCEPT_RETRY).await;
+                continue;
+            };
             if self.is_client(from.ip()) {
                 open.spawn(Arc::clone(&self).answer_connection(stream));
             }
