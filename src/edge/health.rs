@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::drain::Drain;
@@ -20,6 +21,8 @@ use shoal_world::task::{RestartPolicy, TaskHandle};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How often a port that is taken is tried again.
 const AGAIN: Duration = Duration::from_secs(10);
+/// Concurrent connections per port. Further ones wait.
+const MAX_CONNECTIONS: usize = 64;
 
 /// A service as a balancer asks about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,11 +91,16 @@ impl HealthPorts {
 async fn listen(port: u16, service: Arc<Mutex<LocalEndpoints>>, sockets: SocketSet, drain: Drain) {
     while !drain.has_started() {
         if let Ok(listener) = sockets.tcp(port) {
-            // One after the other: a balancer asks every few seconds.
+            let mut open = JoinSet::new();
             while let Some(Ok((stream, _))) = drain.unless_started(listener.accept()).await {
                 let service = service.lock().clone();
-                let _ = timeout(PATIENCE, answer(stream, &service)).await;
+                while open.try_join_next().is_some() {}
+                if open.len() >= MAX_CONNECTIONS {
+                    open.join_next().await;
+                }
+                open.spawn(timeout(PATIENCE, async move { answer(stream, &service).await }));
             }
+            while open.join_next().await.is_some() {}
         } else {
             tracing::warn!(port, "cannot listen on the healthCheckNodePort of a Service");
         }
@@ -146,6 +154,12 @@ mod tests {
             let said = said.unwrap();
             assert!(said.starts_with(status) && said.contains(&format!("\"localEndpoints\":{count}")), "{said}");
         }
+        // A silent client does not delay the next one: its connection is still open afterwards.
+        let mut silent = TcpStream::connect((Ipv4Addr::LOCALHOST, free)).await.unwrap();
+        assert!(ask(free).await.unwrap().starts_with("HTTP/1.1 503"));
+        silent.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        assert_eq!(silent.read_u8().await.unwrap(), b'H');
+
         ports.set(&BTreeMap::new());
         while ask(free).await.is_some() {
             tokio::task::yield_now().await;
