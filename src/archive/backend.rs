@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rustic_core::repofile::KeyFile;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 use rustic_core::{Repository, RepositoryBackends, RepositoryOptions};
 
 use crate::error::Error;
 use crate::files::{ByteRange, FileStore, read_if_present};
+use shoal_model::json_text;
 
 /// A read of a chunk fetches this much of its pack, because the following chunks are usually needed next.
 const READ_AHEAD_BYTES: u32 = 2 << 20;
@@ -18,6 +20,8 @@ const READ_AHEAD_BYTES: u32 = 2 << 20;
 const FIRST_READ_BYTES: u32 = 256 << 10;
 /// The number of fetched parts that are cached. A volume's small files alternate between the packs of many backups.
 const MAX_WINDOWS: usize = 32;
+/// Eight times the memory that the keys of Shoal need.
+const MAX_SCRYPT_BYTES: u128 = 1 << 30;
 
 /// One restic repository.
 pub(crate) struct ResticBackend {
@@ -101,7 +105,12 @@ impl ReadBackend for ResticBackend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.store.read(&self.path(kind, id), None).map_err(wrap)
+        let path = self.path(kind, id);
+        let content = self.store.read(&path, None).map_err(wrap)?;
+        if kind == FileType::Key && !has_bounded_cost(&content) {
+            return Err(wrap(io::Error::other(format!("{path} is damaged, or exceeds the limit on the scrypt cost"))));
+        }
+        Ok(content)
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
@@ -148,6 +157,29 @@ impl WriteBackend for ResticBackend {
     }
 }
 
+/// A key file is not authenticated, and its parameters decide how much memory and time the passphrase takes.
+fn has_bounded_cost(key_file: &[u8]) -> bool {
+    json_text::read::<KeyFile>(key_file).is_ok_and(|key| {
+        let (blocks, block_bytes, passes) = (u128::from(key.n), 128 * u128::from(key.r), u128::from(key.p));
+        blocks > 1
+            && blocks.max(passes) * block_bytes <= MAX_SCRYPT_BYTES
+            && blocks * block_bytes * passes <= 8 * MAX_SCRYPT_BYTES
+    })
+}
+
 fn wrap(error: io::Error) -> Box<RusticError> {
     RusticError::with_source(ErrorKind::Backend, error.to_string(), error)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn scrypt_parameters_of_a_key_file_are_bounded() {
+        let is_accepted = |(n, r, p): (u32, u32, u32)| {
+            let file = serde_json::json!({ "kdf": "scrypt", "N": n, "r": r, "p": p, "data": "", "salt": "" });
+            super::has_bounded_cost(file.to_string().as_bytes())
+        };
+        assert_eq!([(1 << 17, 8, 1), (1 << 15, 8, 20), (1 << 20, 8, 8)].map(is_accepted), [true; 3]);
+        assert_eq!([(0, 8, 1), (1 << 21, 8, 1), (1 << 20, 8, 9), (2, 8, 1 << 21)].map(is_accepted), [false; 4]);
+    }
 }

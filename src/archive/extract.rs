@@ -23,6 +23,8 @@ use crate::source::ByteMeter;
 const ZEROS: [u8; 16 * 1024] = [0; 16 * 1024];
 /// The chunks that are sorted at a time.
 const BATCH_CHUNKS: usize = 16 << 10;
+/// The nonce and the MAC of a chunk.
+const ENCRYPTION_OVERHEAD_BYTES: u32 = 32;
 
 struct Extraction<'a> {
     repository: &'a Repository<IndexedFullStatus>,
@@ -103,6 +105,9 @@ impl Extraction<'_> {
             let mut reads = Vec::new();
             for id in batch {
                 let entry = self.repository.get_index_entry(id)?;
+                if entry.location.length < ENCRYPTION_OVERHEAD_BYTES {
+                    return Err(Error::Damaged("the index lists a truncated chunk".into()));
+                }
                 let length = entry.data_length();
                 reads.push((entry.pack, entry.location.offset, offset, length, id));
                 offset += u64::from(length);

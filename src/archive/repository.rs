@@ -1,6 +1,7 @@
 //! A backup repository as its owner uses it: creating it, adding and reading backups, checking and pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -268,7 +269,9 @@ fn remove_drafts(store: &dyn FileStore, directory: &str) -> Result<(), Error> {
 }
 
 fn check(repository: &Repository<OpenStatus>, trees: Vec<TreeId>) -> Result<Vec<String>, Error> {
-    let findings = repository.check_with_trees(CheckOptions::default().read_data(true), trees)?;
+    // rustic panics if a chunk is authentic but does not decompress.
+    let run = AssertUnwindSafe(|| repository.check_with_trees(CheckOptions::default().read_data(true), trees));
+    let findings = catch_unwind(run).map_err(|_| Error::Damaged("a pack cannot be decoded".into()))??;
     // rustic does not export the type of the level. Its warnings are about leftovers of interrupted backups.
     let errors = findings.0.iter().filter(|(level, _)| format!("{level:?}") == "Error");
     Ok(errors.map(|(_, error)| first_sentence(&error.to_string())).collect())
