@@ -15,11 +15,12 @@ use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::BodyExt as _;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 
 use shoal_api::client::{
     ClientError, Destination, EndpointResolver, HttpsClient, ResponseLimits, ServerTrust, TlsSettings,
 };
-use shoal_model::Timestamp;
+use shoal_model::{Timestamp, json_text};
 use shoal_world::clock::Clock;
 
 /// A chain of certificates has a few KiB.
@@ -104,8 +105,18 @@ fn adapt(method: &Method, response: Response<Bytes>, now: Timestamp) -> Result<B
     if !parts.status.is_success() && (parts.status.is_redirection() || !is_problem()) {
         return Err(Error::Other(format!("the server responded with {}", parts.status).into()));
     }
+    if method == Method::GET && !has_valid_nonce_url(&body) {
+        return Err(Error::Str("the response is not a JSON object, or its newNonce is not a URL"));
+    }
     parts.headers.insert(RETRY_AFTER, retry_after.unwrap_or(DEFAULT_RETRY_AFTER).as_secs().into());
     Ok(BytesResponse { parts, body: Box::new(body) })
+}
+
+/// The library panics if the `newNonce` of a directory is not a URI. Other documents have none.
+fn has_valid_nonce_url(body: &[u8]) -> bool {
+    let document = json_text::read::<Map<String, Value>>(body);
+    document
+        .is_ok_and(|fields| fields.get("newNonce").and_then(Value::as_str).is_none_or(|url| url.parse::<Uri>().is_ok()))
 }
 
 /// The header as a number of seconds or as a date (RFC 9110, section 10.2.3).
@@ -125,6 +136,13 @@ fn note(head: ResponseHead) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn acme_directory_with_an_invalid_nonce_url_is_an_error() {
+        let is_passed_on = |body: &'static str| adapt(&Method::GET, Response::new(body.into()), Timestamp(0)).is_ok();
+        let bodies = [r#"{"newNonce":"https://ca.test/n"}"#, "{}", r#"{"newNonce":"a b"}"#, r#"["a b"]"#];
+        assert_eq!(bodies.map(is_passed_on), [true, true, false, false]);
+    }
 
     #[tokio::test]
     async fn acme_transport_reports_status_and_retry_after() {
