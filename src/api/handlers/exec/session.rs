@@ -18,6 +18,9 @@ pub(super) struct Wants {
 
 /// A terminal's size as clients write it.
 pub(super) fn size(data: &[u8]) -> Option<(u16, u16)> {
+    if data.len() > SIZE_BYTES {
+        return None;
+    }
     let asked: Value = serde_json::from_slice(data).ok()?;
     let side = |name: &str| asked.get(name).and_then(Value::as_u64).and_then(|side| u16::try_from(side).ok());
     Some((side("Width")?, side("Height")?))
