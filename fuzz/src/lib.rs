@@ -8,6 +8,7 @@
 //! ```
 
 pub mod mutator;
+pub mod peer;
 pub mod sandbox;
 
 use std::fs::File;
