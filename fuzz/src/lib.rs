@@ -74,6 +74,9 @@ pub fn begin(stack_bytes: usize, seeds: impl FnOnce() -> Vec<Vec<u8>>) {
         write_seeds(Path::new(&directory), &seeds());
         std::process::exit(0);
     }
+    // A Rust program does this before `main`, but libFuzzer has its own `main`.
+    // SAFETY: no handler is installed.
+    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
     limit_stack(stack_bytes);
 }
 

@@ -44,7 +44,7 @@ use shoal_model::{Epoch, IpRanges, NodeId, ObjectKey};
 use shoal_plan::Command;
 use shoal_plan::cluster::{joining, placement};
 use shoal_registry::admission::{self, DefaultToleration, ServiceAddresses};
-use shoal_registry::{Registry, authz};
+use shoal_registry::{Caller, Registry, authz};
 use shoal_store::{Driver, Store, StoreOptions, WORKER};
 use shoal_view::{ObjectCache, Stored as _};
 use shoal_world::World;
@@ -113,7 +113,7 @@ impl Cluster {
             cache.clone(),
         );
         let registry = Registry::new(store.clone(), world.clone(), chain, Arc::default());
-        populate(&ClusterConfig::new(registry.clone()), &world).await;
+        populate(&registry, &world).await;
         let pod_uid = store.get(&ObjectKey::new(id::PODS, "a", "a")).expect("the pod exists").object().uid().to_owned();
         let (follower, followed) = (cache.clone(), store.clone());
         tokio::spawn(async move { follower.follow(&followed).await.is_ok() });
@@ -152,7 +152,9 @@ impl Cluster {
     }
 }
 
-async fn populate(config: &ClusterConfig, world: &World) {
+async fn populate(registry: &Arc<Registry>, world: &World) {
+    let config = ClusterConfig::new(registry.clone());
+    let admin = Caller::new(shoal_registry::identity::Identity::admin(), 0);
     let now = world.clock.now();
     for (name, replica, range) in [("worker", WORKER, "10.244.1.0/24"), ("standby", STANDBY_ID, "10.244.2.0/24")] {
         let command = joining::register(name, None, replica, range, Default::default(), now);
@@ -167,8 +169,8 @@ async fn populate(config: &ClusterConfig, world: &World) {
         (id::SERVICE_ACCOUNTS, "a", object("ServiceAccount", "default")),
         (id::PODS, "a", pod),
     ] {
-        config
-            .execute(Command::Create { resource, namespace: namespace.into(), body })
+        registry
+            .execute(&admin, Command::Create { resource, namespace: namespace.into(), body })
             .await
             .expect("the object is valid");
     }
