@@ -13,9 +13,10 @@ use super::exchange::UpstreamQuery;
 const MAX_TTL: u32 = 30;
 /// How long after its expiry a response may be served (RFC 8767).
 const MAX_STALE: Duration = Duration::from_hours(24);
-/// Limits the total size of the responses, because a pod can query a server that makes each one as large as possible.
+/// The size budget per entry. A pod can query a server that makes every response as large as possible.
 const MAX_AVERAGE_BYTES: usize = 256;
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const TRUNCATED_FLAG: u8 = 0b10;
 
 /// Everything in a query that affects the response.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,7 +92,7 @@ impl AnswerCache {
         if lifetime.is_zero() && !self.entries.contains_key(key) {
             return;
         }
-        let wire_bytes = message.to_vec().map_or(MAX_RESPONSE_BYTES, |encoded| encoded.len());
+        let wire_bytes = wire_bytes(message);
         self.wire_bytes += wire_bytes;
         match self.entries.insert(key.clone(), Entry { message: message.clone(), stored: now, lifetime, wire_bytes }) {
             Some(replaced) => self.wire_bytes -= replaced.wire_bytes,
@@ -110,6 +111,12 @@ pub fn limit_ttls(message: &mut Message) {
     for record in records_mut(message) {
         record.ttl = record.ttl.min(MAX_TTL);
     }
+}
+
+/// The encoder omits records that do not fit, so a truncated result counts as the maximum.
+fn wire_bytes(message: &Message) -> usize {
+    let is_complete = |encoded: &Vec<u8>| encoded.get(2).is_some_and(|flags| flags & TRUNCATED_FLAG == 0);
+    message.to_vec().ok().filter(is_complete).map_or(MAX_RESPONSE_BYTES, |encoded| encoded.len())
 }
 
 fn records_mut(message: &mut Message) -> impl Iterator<Item = &mut Record> {
@@ -138,11 +145,15 @@ mod tests {
         let mut response = Message::query();
         response.add_answer(Record::from_rdata(Name::root(), 30, RData::TXT(TXT::new(vec!["x".repeat(249); 240]))));
         let key = |record_type| CacheKey { name: ".".into(), record_type, dnssec_ok: false, checking_disabled: false };
-        let (mut cache, now) = (AnswerCache::new(1000), Instant::now());
+        let mut cache = AnswerCache::new(1000);
+        let now = Instant::now();
         for record_type in [1, 2, 3, 4, 5, 6, 6, 6] {
             cache.put(&key(record_type), &response, now);
         }
         let kept: Vec<u16> = (1..=6).filter(|number| cache.get(&key(*number), now, Age::Fresh).is_some()).collect();
         assert_eq!(kept, [3, 4, 5, 6]);
+
+        response.add_answer(response.answers[0].clone());
+        assert_eq!(wire_bytes(&response), MAX_RESPONSE_BYTES);
     }
 }

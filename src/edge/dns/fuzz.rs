@@ -9,7 +9,7 @@ use super::cache::{Age, AnswerCache, CacheKey, limit_ttls};
 use super::decode::{decode_query, decode_response};
 use super::{DnsServer, DnsSockets, probe, wire};
 
-/// Answers `query`. If the server would forward it, `upstream` is the response of the upstream server.
+/// Responds to `query`. If the server would forward it, `upstream` is the response of the upstream server.
 pub fn answer(server: &DnsServer, query: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
     let Some(request) = decode_query(query) else { return wire::format_error(query) };
     if let Some(response) = probe::answer(&request, "n1") {
@@ -31,7 +31,7 @@ pub fn answer(server: &DnsServer, query: &[u8], upstream: &[u8]) -> Option<Vec<u
     Some(server.encode(&request, response, wire::max_udp_bytes(&request)))
 }
 
-/// Answers queries and liveness probes at `sockets`.
+/// Responds to queries and liveness probes at `sockets`.
 pub async fn serve(server: Arc<DnsServer>, sockets: DnsSockets) -> std::io::Result<()> {
     server.node.get_or_init(|| "n1".to_owned());
     Box::pin(server.serve(sockets)).await

@@ -27,7 +27,7 @@ const MAX_WAITING: usize = 4096;
 const MAX_CONNECTIONS: usize = 512;
 /// How long a connection may be idle.
 const IDLE: Duration = Duration::from_secs(10);
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
 /// Where a server listens.
 pub struct DnsSockets {
@@ -175,7 +175,8 @@ impl DnsServer {
                 while open.join_next().await.is_some() {}
                 return Ok(());
             };
-            // An error, such as a lack of descriptors, must not end the service over UDP.
+            // An error, such as a lack of descriptors, must not stop DNS over UDP.
+            let accepted = accepted.inspect_err(|error| tracing::warn!(%error, "failed to accept a DNS connection"));
             let Ok((stream, from)) = accepted else {
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
