@@ -1,6 +1,6 @@
 //! Ports at which load balancers ask a node whether it has endpoints of a service (`healthCheckNodePort`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ use shoal_world::task::{RestartPolicy, TaskHandle};
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How often a port that is taken is tried again.
 const AGAIN: Duration = Duration::from_secs(10);
-/// Concurrent connections per port. Further ones wait.
-const MAX_CONNECTIONS: usize = 64;
+/// Concurrent connections per port. At the limit, a new connection closes the oldest.
+const MAX_CONNECTIONS: usize = 256;
 
 /// A service as a balancer asks about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,13 +92,17 @@ async fn listen(port: u16, service: Arc<Mutex<LocalEndpoints>>, sockets: SocketS
     while !drain.has_started() {
         if let Ok(listener) = sockets.tcp(port) {
             let mut open = JoinSet::new();
+            let mut recent = VecDeque::new();
             while let Some(Ok((stream, _))) = drain.unless_started(listener.accept()).await {
                 let service = service.lock().clone();
                 while open.try_join_next().is_some() {}
-                if open.len() >= MAX_CONNECTIONS {
-                    open.join_next().await;
+                recent.push_back(open.spawn(timeout(PATIENCE, async move { answer(stream, &service).await })));
+                recent.retain(|connection| !connection.is_finished());
+                if recent.len() > MAX_CONNECTIONS
+                    && let Some(oldest) = recent.pop_front()
+                {
+                    oldest.abort();
                 }
-                open.spawn(timeout(PATIENCE, async move { answer(stream, &service).await }));
             }
             while open.join_next().await.is_some() {}
         } else {
