@@ -20,7 +20,7 @@ const READ_AHEAD_BYTES: u32 = 2 << 20;
 const FIRST_READ_BYTES: u32 = 256 << 10;
 /// The number of fetched parts that are cached. A volume's small files alternate between the packs of many backups.
 const MAX_WINDOWS: usize = 32;
-/// Eight times the memory that the keys of Shoal need.
+/// Maximum memory for deriving a key from the passphrase. Shoal's own key files need 128 MiB.
 const MAX_SCRYPT_BYTES: u128 = 1 << 30;
 
 /// One restic repository.
@@ -160,10 +160,9 @@ impl WriteBackend for ResticBackend {
 /// A key file is not authenticated, and its parameters decide how much memory and time the passphrase takes.
 fn has_bounded_cost(key_file: &[u8]) -> bool {
     json_text::read::<KeyFile>(key_file).is_ok_and(|key| {
-        let (blocks, block_bytes, passes) = (u128::from(key.n), 128 * u128::from(key.r), u128::from(key.p));
-        blocks > 1
-            && blocks.max(passes) * block_bytes <= MAX_SCRYPT_BYTES
-            && blocks * block_bytes * passes <= 8 * MAX_SCRYPT_BYTES
+        let table_bytes = 128 * u128::from(key.r) * u128::from(key.n);
+        let is_ordinary = key.n > 1 && key.r <= 32 && key.p <= 256 && key.salt.len() <= 1024;
+        is_ordinary && table_bytes <= MAX_SCRYPT_BYTES && table_bytes * u128::from(key.p) <= 8 * MAX_SCRYPT_BYTES
     })
 }
 
@@ -180,6 +179,6 @@ mod tests {
             super::has_bounded_cost(file.to_string().as_bytes())
         };
         assert_eq!([(1 << 17, 8, 1), (1 << 15, 8, 20), (1 << 20, 8, 8)].map(is_accepted), [true; 3]);
-        assert_eq!([(0, 8, 1), (1 << 21, 8, 1), (1 << 20, 8, 9), (2, 8, 1 << 21)].map(is_accepted), [false; 4]);
+        assert_eq!([(0, 8, 1), (1 << 21, 8, 1), (1 << 20, 8, 9), (2, 8, 257), (2, 33, 1)].map(is_accepted), [false; 5]);
     }
 }
