@@ -91,6 +91,10 @@ impl SharedAccount {
     /// The server returns the existing account of a known key (RFC 8555, section 7.3.1).
     async fn register(&self, der: PrivatePkcs8KeyDer<'static>) -> Result<Account, AccountError> {
         let key = Key::from_pkcs8_der(der.clone_key()).map_err(|_| AccountError::InvalidKey)?;
+        // The library would panic.
+        if self.settings.directory.parse::<http::Uri>().is_err() {
+            return Err(AccountError::Register(instant_acme::Error::Other("acme.directory is not a valid URL".into())));
+        }
         let ca_bundle = match &self.settings.ca_file {
             Some(path) => tokio::fs::read(path).await.map_err(AccountError::CaFile)?,
             None => Vec::new(),

@@ -112,7 +112,7 @@ fn adapt(method: &Method, response: Response<Bytes>, now: Timestamp) -> Result<B
     Ok(BytesResponse { parts, body: Box::new(body) })
 }
 
-/// The library panics if the `newNonce` of a directory is not a URI. Other documents have none.
+/// The library panics if the `newNonce` of a directory is not a URI.
 fn has_valid_nonce_url(body: &[u8]) -> bool {
     let document = json_text::read::<Map<String, Value>>(body);
     document
