@@ -24,10 +24,10 @@ pub fn enter() {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("this target needs root, or `unshare -r`");
     mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE).expect("the mounts become private");
     mount(Some("tmpfs"), SCRATCH, Some("tmpfs"), MsFlags::MS_NODEV, Some("size=2g")).expect("a tmpfs is mounted");
-    // For `/proc/self/fd` in `in_empty_directory`.
-    let proc = Path::new(SCRATCH).join("proc");
-    fs::create_dir(&proc).expect("the tmpfs is writable");
-    mount(Some("/proc"), &proc, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE).expect("/proc is mounted");
+    // For `in_empty_directory`. The rest of `/proc` has links to the real root directory.
+    let proc = Path::new(SCRATCH).join("proc/self/fd");
+    fs::create_dir_all(&proc).expect("the tmpfs is writable");
+    mount(Some("/proc/self/fd"), &proc, NONE, MsFlags::MS_BIND, NONE).expect("/proc is mounted");
     assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("ip is installed").success());
 }
 

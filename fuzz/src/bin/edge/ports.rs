@@ -21,7 +21,7 @@ use super::{BACKEND_PORT, CLIENT_HELLO, EXCHANGES, HOST, RESPONSE, SEPARATOR, pr
 
 /// The health check node port.
 pub const HEALTH_PORT: u16 = 30_000;
-/// A request to the host that asks for a client certificate.
+/// A request to the host that requests a client certificate.
 pub const GET: &[u8] = b"GET / HTTP/1.1\r\nhost: c\r\n\r\n";
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 7\r\n\r\nbackend";
 const UDP_PORT: u16 = 82;

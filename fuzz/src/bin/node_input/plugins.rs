@@ -139,7 +139,7 @@ pub fn dra(bytes: &[u8]) {
     });
 }
 
-/// Answers each call with one part of the input: HTTP/2 frames if it starts with a zero, or else a protobuf message.
+/// Responds to each call with one part of the input: HTTP/2 frames if it starts with a zero, or else a protobuf message.
 fn with_plugin(bytes: &[u8], seed: &[u8], calls: impl AsyncFnOnce(PathBuf) -> Result<(), Error> + Send) {
     confined(bytes == seed, async move |directory: &Path| {
         let socket = directory.join("plugin.sock");
