@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Takes as many milliseconds as the key's name says, on the paused clock.
+/// Advances the paused clock by the number of milliseconds in the key's name.
 struct Delayed;
 
 impl Controller for Delayed {

@@ -58,3 +58,12 @@ pub(super) fn ended(code: Option<i32>) -> Value {
         ),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn terminal_size_above_the_limit_is_ignored() {
+        let padded = |bytes: usize| super::size(format!("{:bytes$}", r#"{"Width":80,"Height":24}"#).as_bytes());
+        assert_eq!([256, 257].map(padded), [Some((80, 24)), None]);
+    }
+}

@@ -1,4 +1,4 @@
-//! The two ways in which the server ends a preview that does not end by itself.
+//! Cancellation of previews.
 
 use rand::RngCore;
 use tokio::sync::Notify;
@@ -9,7 +9,7 @@ use shoal_model::ResourceId;
 use shoal_plan::Snapshot;
 use shoal_plan::explain::{ForecastRequest, PlacementReport, Planner, PodForecast};
 
-/// Computes until it is cancelled. The paused clock stands still meanwhile, because this runs in a blocking task.
+/// Computes until it is cancelled. It runs in a blocking task, which keeps a paused clock from advancing.
 #[derive(Default)]
 struct Endless {
     started: Notify,
@@ -61,7 +61,8 @@ async fn start_preview(api: &TestApi, planner: &Endless) -> impl Future<Output =
 
 #[tokio::test]
 async fn preview_stops_when_the_client_leaves_or_after_ten_seconds() {
-    let ((api, admin), planner) = (super::cluster::clustered().await, Arc::new(Endless::default()));
+    let (api, admin) = super::cluster::clustered().await;
+    let planner = Arc::new(Endless::default());
     *admin.1.lock() = Some(planner.clone());
 
     let response = start_preview(&api, &planner).await;
