@@ -61,7 +61,9 @@ fn a_stateful_set_keeps_its_data_until_its_claim_is_deleted() {
     }
     let volume = node.kubectl(&["get", "pvc", "data-db-0", "-o=jsonpath={.spec.volumeName}"]);
     let said = "annotations: {local.shoal.dev/state: deleted}";
-    for (who, change, why) in [("node-b", said, "not on this node"), ("node-a", "labels: {a: b}", "may not change")] {
+    // Only the agent may report a volume's state; a client with the node's name may not.
+    let why = "cannot patch resource \"persistentvolumes\"";
+    for (who, change) in [("node-b", said), ("node-a", said), ("node-a", "labels: {a: b}")] {
         std::fs::write(
             &file,
             format!("apiVersion: v1\nkind: PersistentVolume\nmetadata: {{name: {volume}, {change}}}\n"),

@@ -253,6 +253,25 @@ async fn a_name_alone_makes_nobody_a_part_of_the_cluster() {
 }
 
 #[tokio::test]
+async fn agent_changes_only_the_state_of_its_own_volumes() {
+    let api = two_nodes().await;
+    let csi = json!({ "driver": "local.shoal.dev", "volumeHandle": "v", "volumeAttributes": { "node": "n1" } });
+    let spec = json!({ "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Gi" }, "csi": csi });
+    api.ok("POST", "/api/v1/persistentvolumes", json!({ "metadata": { "name": "v" }, "spec": spec })).await;
+    let state = r#"{"metadata":{"annotations":{"local.shoal.dev/state":"deleted"}}}"#;
+    for (node, patch, code, text) in [
+        ("n2", state, 403, "not on this node"),
+        ("n1", r#"{"metadata":{"labels":{"a":"b"}}}"#, 403, "may not change"),
+        ("n1", state, 200, "deleted"),
+    ] {
+        let request = Request::patch("/api/v1/persistentvolumes/v");
+        let request = request.header(CONTENT_TYPE, "application/merge-patch+json").body(body::full(Bytes::from(patch)));
+        let response = read(api.raw(request.unwrap(), Some(Identity::node(node))).await).await;
+        assert!(response.code == code && response.text.contains(text), "{node} {patch}: {}", response.text);
+    }
+}
+
+#[tokio::test]
 async fn node_tokens_have_only_the_audiences_of_their_pod() {
     let api = two_nodes().await;
     for name in ["inline", "claimed", "unused"] {
