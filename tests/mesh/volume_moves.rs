@@ -164,9 +164,9 @@ fn bad_requests_change_nothing(database: &Database<'_>, target: &Machine) {
 }
 
 fn only_the_controller_changes_the_node(database: &Database<'_>) {
-    // kubectl reads an object before it patches it.
-    database.api.kubectl(&["create", "clusterrole", "read-volumes", "--verb=get", "--resource=pv"]);
-    database.api.kubectl(&["create", "clusterrolebinding", "w", "--clusterrole=read-volumes", "--group=system:nodes"]);
+    // Only a node's agent has the right to patch, and kubectl reads the object first. Admission must still refuse.
+    database.api.kubectl(&["create", "clusterrole", "edit-volumes", "--verb=get,patch", "--resource=pv"]);
+    database.api.kubectl(&["create", "clusterrolebinding", "w", "--clusterrole=edit-volumes", "--group=system:nodes"]);
     let patch = |user: &[&str], body: Value, expected: &str| {
         let body = body.to_string();
         let words = [&["patch", "pv", &database.volume, "--type=merge", "-p", &body], user].concat();
