@@ -11,6 +11,11 @@
   requests:
     - access delete resource.k8s.io/resourceslices (foreign|all)
 
+- shoal: accepts
+  reason: Shoal drops this disabled field before NodeRestriction runs, so it is not stored.
+  requests:
+    - create nodes spec.configSource
+
 - shoal: rejects
   reason: Kubernetes authorizes these writes, and then rejects them in NodeRestriction.
   requests:
