@@ -12,7 +12,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = PROCEDURES;
+pub const OWN: u32 = RETURNING_NODES;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -39,6 +39,9 @@ pub const KUBERNETES_1_37: u32 = 10;
 /// From here on local volumes may be snapshotted, restored and moved, and changes undone. Older replicas would
 /// provision an empty volume in place of a copy, and would not record history.
 pub const PROCEDURES: u32 = 11;
+/// From here on a cluster has an identity apart from its CA, and the leader records which nodes serve Ingress. Older
+/// nodes would neither present that identity nor follow that record.
+pub const RETURNING_NODES: u32 = 12;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {
