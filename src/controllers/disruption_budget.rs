@@ -38,6 +38,10 @@ impl Controller for DisruptionBudgets {
         if object.key.is(id::POD_DISRUPTION_BUDGETS) {
             return vec![object.key.clone()];
         }
+        if object.key.is(id::CUSTOM_RESOURCE_DEFINITIONS) {
+            // It may have gained or lost the scale subresource.
+            return snapshot.list(id::POD_DISRUPTION_BUDGETS, None).map(|budget| budget.key.clone()).collect();
+        }
         let concerns = |budget: &&Arc<Object>| {
             if object.key.is(id::PODS) {
                 budget

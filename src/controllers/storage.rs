@@ -24,7 +24,7 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id::{self, PERSISTENT_VOLUME_CLAIMS as CLAIMS, PERSISTENT_VOLUMES as VOLUMES};
 use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::storage::volume_snapshot;
-use shoal_plan::storage::{ClaimFacts, ClaimRef, DEFAULT_CLASS, VolumeFacts, VolumeRef, claim_name, local, volumes};
+use shoal_plan::storage::{ClaimRef, DEFAULT_CLASS, VolumeFacts, VolumeRef, claim_name, local, volumes};
 use shoal_plan::write::patch;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 use shoal_plan::{owner, select};
@@ -75,8 +75,18 @@ impl Controller for PersistentVolumes {
         let copies = snapshots::marks(object, snapshot);
         if object.key.is(CLAIMS) {
             keys.extend(owner::controller_key(object, id::PODS));
+            if snapshot.get(&object.key).is_none() {
+                // The name may have kept a pod from getting the claim `POD-VOLUME` of an ephemeral volume.
+                let ObjectKey { namespace, name, .. } = &object.key;
+                let pods = name.match_indices('-').filter_map(|(end, _)| name.get(..end));
+                keys.extend(pods.map(|pod| ObjectKey::new(id::PODS, namespace, pod)).filter(|pod| snapshot.get(pod).is_some()));
+            }
         } else if object.key.is(VOLUMES) {
             keys.extend(VolumeFacts::of(object).ok().and_then(|volume| Some(volume.claim.clone()?.0)));
+        } else if object.key.is(id::PODS) && !object.is_readable() {
+            // It counts as a user of every claim in its namespace.
+            let waiting = snapshot.list(CLAIMS, Some(&object.key.namespace)).filter(|claim| claim.is_terminating());
+            keys = waiting.map(|claim| claim.key.clone()).collect();
         } else if object.key.is(id::PODS) {
             let claims = claims_of(object);
             keys.retain(|_| claims.iter().any(|(_, volume)| volume.ephemeral.is_some()));
@@ -92,7 +102,7 @@ impl Controller for PersistentVolumes {
         [keys, copies, attach::marks(object, snapshot), attributes_class::marks(object, snapshot)].concat()
     }
 
-    /// Volumes whose claim or node has changed, the claims of the latter, and unbound claims where there is a new class or a free volume.
+    /// Volumes whose claim or node has changed, the claims of the latter, and the claims that wait for a changed object.
     fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
         let keys = changed.iter().map(|object| &object.key).filter(|key| key.is(CLAIMS) || key.is(id::NODES));
         let keys: std::collections::BTreeSet<_> = keys.collect_tree();
@@ -105,15 +115,10 @@ impl Controller for PersistentVolumes {
                 touched.push(volume.object.key.clone());
             }
         }
-        let is_free = |object: &Object| {
-            object.key.is(VOLUMES) && VolumeFacts::of(object).is_ok_and(|volume| volume.claim.is_none())
-        };
-        let offered = changed.iter().any(|object| object.key.is(id::STORAGE_CLASSES) || is_free(object));
-        let claims = snapshot.list(CLAIMS, None).take_while(|_| offered);
-        let unbound = claims.filter(|claim| ClaimFacts::of(claim).is_ok_and(|claim| claim.phase != "Bound"));
         touched.extend(snapshots::wakes(changed, snapshot));
         touched.extend(moves::wakes(changed, snapshot));
-        touched.into_iter().chain(unbound.map(|object| object.key.clone())).collect()
+        touched.extend(claim::wakes(changed, snapshot));
+        touched
     }
 
     fn reconcile(

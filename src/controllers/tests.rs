@@ -12,6 +12,7 @@ mod growth;
 pub(crate) mod history;
 mod joining;
 mod keeping;
+mod quiet;
 mod replacement;
 mod roles;
 mod shared_status;
@@ -37,7 +38,7 @@ use shoal_plan::command::Propagation;
 use shoal_plan::queue::Queue;
 use shoal_plan::rights::controllers::allows;
 use shoal_plan::snapshot::DeclaredDead;
-use shoal_plan::{Command, Controller, Plan, Snapshot};
+use shoal_plan::{Command, Controller, Plan, Snapshot, wake};
 
 /// 2026-11-20T00:00:00Z.
 pub(super) const START: Timestamp = Timestamp(1_795_132_800_000_000);
@@ -59,6 +60,8 @@ pub(super) struct TestCluster {
     changed: Vec<Arc<Object>>,
     queues: BTreeMap<&'static str, Queue>,
     doubts: Doubts,
+    /// The controllers that have seen every change. `None` until the first ones have settled.
+    informed: Option<Vec<&'static str>>,
 }
 
 impl TestCluster {
@@ -74,6 +77,7 @@ impl TestCluster {
             changed: Vec::new(),
             queues: BTreeMap::new(),
             doubts: Doubts::default(),
+            informed: None,
         }
     }
 
@@ -89,7 +93,7 @@ impl TestCluster {
         meta.entry("uid").or_insert_with(|| format!("uid-{serial}").into());
         meta.entry("creationTimestamp").or_insert_with(|| self.now.rfc3339().into());
         meta.entry("generation").or_insert_with(|| 1.into());
-        if let Some(before) = before.filter(|before| before["spec"] != body["spec"]) {
+        if let Some(before) = before.filter(|before| before["spec"] != body["spec"] && !key.is(id::PERSISTENT_VOLUMES)) {
             body["metadata"]["generation"] = (before["metadata"]["generation"].as_i64().unwrap_or(1) + 1).into();
         }
         self.store(&key, &body);
@@ -105,7 +109,7 @@ impl TestCluster {
     pub(super) fn plant(&mut self, key: &ObjectKey, bytes: &str) {
         self.revision += 1;
         let object = Arc::new(Object::read(key.clone(), Revision(self.revision), bytes.to_owned().into()));
-        if let Some(before) = self.snapshot.get(key) {
+        if let Some(before) = self.snapshot.get(key).filter(|before| wake::needs_old_version(before, &object)) {
             self.changed.push(Arc::clone(before));
         }
         self.snapshot.put(Arc::clone(&object));
@@ -199,7 +203,7 @@ impl TestCluster {
                 }
             }
             if idle && self.changed.is_empty() {
-                return;
+                return self.assert_quiet(controllers);
             }
         }
         panic!(

@@ -20,7 +20,8 @@ pub trait Controller: Send + Sync + 'static {
     fn prepare(&self, _snapshot: &mut Snapshot) {}
 
     /// Which keys a change of `object` (its version after the change, or its last one) gives reason to reconcile.
-    /// `snapshot` already includes the change.
+    /// `snapshot` already includes the change. It is also called with the version before the change, if that may refer
+    /// to other objects: see `wake::needs_old_version`.
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey>;
 
     /// More keys to reconcile, for all the objects together that have changed since the last call. For a controller in which

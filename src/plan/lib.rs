@@ -45,6 +45,7 @@ pub mod select;
 pub mod snapshot;
 pub mod storage;
 pub mod usage;
+pub mod wake;
 pub mod write;
 
 pub use command::Command;

@@ -16,6 +16,7 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, Scope};
 use shoal_plan::cluster::failure_policy::FailurePolicy;
+use shoal_plan::wake::needs_old_version;
 use shoal_plan::{Controller, Directories, Follows, Projection, Snapshot};
 use shoal_store::{self as store, Change, ChangeKind, Record, Store};
 
@@ -343,7 +344,7 @@ fn apply_one(snapshot: &mut Snapshot, change: &Change, object: Arc<Object>, note
     if before.as_ref().is_some_and(|before| before.revision >= object.revision) {
         return;
     }
-    if let Some(before) = before.filter(|before| before.uid() != object.uid() || moved(before, &object)) {
+    if let Some(before) = before.filter(|before| needs_old_version(before, &object)) {
         noted.push(ChangedObject { object: before, cause });
     }
     match change.kind {
@@ -353,9 +354,4 @@ fn apply_one(snapshot: &mut Snapshot, change: &Change, object: Arc<Object>, note
         }
     }
     noted.push(ChangedObject { object, cause });
-}
-
-/// Whether somebody who cared about the object before may not find it by looking at it now.
-fn moved(before: &Object, after: &Object) -> bool {
-    before.meta.labels != after.meta.labels || before.meta.owner_references != after.meta.owner_references
 }

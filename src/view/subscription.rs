@@ -28,8 +28,8 @@ pub struct Subscription {
 /// Changes for a subscriber.
 #[derive(Default)]
 pub struct Changes {
-    /// In revision order: the version after the change, or the last one. A version before a change is among them where
-    /// its labels or owners differ from what came after.
+    /// In revision order: the version after the change, or the last one. A version before a change is among them if
+    /// [`shoal_plan::wake::needs_old_version`] holds.
     pub objects: Vec<ChangedObject>,
     /// Anything may have changed: `objects` is not the whole of it.
     pub everything: bool,

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use shoal_kube::json::{list, text};
+use shoal_kube::json::{list, number, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
@@ -56,6 +56,10 @@ impl Controller for PodFailurePolicy {
             key if key.is(id::PERSISTENT_VOLUME_CLAIMS) => {
                 let pods = snapshot.list(id::PODS, Some(&key.namespace)).map(AsRef::as_ref);
                 pods.filter(|pod: &&Object| fencing::record(pod) == Some(true)).collect()
+            }
+            key if key.is(id::DEPLOYMENTS) && may_have_become_recreate(object) => {
+                let owned = snapshot.owned_by(object.uid()).flat_map(|set| snapshot.owned_by(set.uid()));
+                owned.filter(|pod| pod.key.is(id::PODS)).map(AsRef::as_ref).collect()
             }
             _ => Vec::new(),
         };
@@ -148,4 +152,10 @@ fn traits_of(pod: &Object) -> Result<PodTraits, DecodeError> {
     let typed = pod.mentions("olumeClaim").then(|| pod.view::<Pod>()).transpose()?;
     let volumes = typed.as_ref().and_then(|pod| pod.spec.as_ref()?.volumes.as_deref());
     Ok(PodTraits::new(&pod.key.namespace, &pod.key.name, &pod.meta, volumes.unwrap_or_default()))
+}
+
+/// Whether a Deployment has a new spec that may use the strategy `Recreate`, whose pods get the longer toleration.
+fn may_have_become_recreate(deployment: &Object) -> bool {
+    let is_new = |body: Value| number(&body, "/metadata/generation") != number(&body, "/status/observedGeneration");
+    deployment.mentions("Recreate") && deployment.value().is_ok_and(is_new)
 }

@@ -48,7 +48,10 @@ impl Controller for ServiceRanges {
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         let mut keys = vec![object.key.clone()];
-        if object.key.is(id::IP_ADDRESSES) {
+        if object.key.is(id::IP_ADDRESSES) && snapshot.get(&object.key).is_none() {
+            keys.extend(parent(object).ok());
+        }
+        if !object.key.is(id::SERVICES) {
             let ranges = snapshot.list(id::SERVICE_CIDRS, None).filter(|range| range.is_terminating());
             keys.extend(ranges.map(|range| range.key.clone()));
         }
@@ -155,16 +158,21 @@ fn orphan(object: &Object, snapshot: &Snapshot) -> Result<Option<Command>, Decod
     if select::label(object, MANAGED_BY) != Some(MANAGER) || object.is_terminating() {
         return Ok(None);
     }
-    let body = object.value()?;
-    let field =
-        |name: &str| body.pointer(&format!("/spec/parentRef/{name}")).and_then(Value::as_str).unwrap_or_default();
-    let service = ObjectKey::new(id::SERVICES, field("namespace"), field("name"));
+    let service = parent(object)?;
     let services = snapshot.projection::<Services>();
     let has =
         services.get(&service).is_some_and(|facts| facts.addresses.iter().any(|ip| ip.to_string() == *object.key.name));
     // One that cannot be read may have it.
     let is_unknown = snapshot.get(&service).is_some_and(|service| !service.is_readable());
     Ok((!has && !is_unknown).then(|| write::delete(object)))
+}
+
+/// The Service that an IPAddress names.
+fn parent(object: &Object) -> Result<ObjectKey, DecodeError> {
+    let body = object.value()?;
+    let field =
+        |name: &str| body.pointer(&format!("/spec/parentRef/{name}")).and_then(Value::as_str).unwrap_or_default();
+    Ok(ObjectKey::new(id::SERVICES, field("namespace"), field("name")))
 }
 
 #[cfg(test)]
@@ -195,6 +203,9 @@ mod tests {
         cluster.settle(&[&ranges]);
         assert_eq!(cluster.names(id::IP_ADDRESSES), ["10.96.0.5", "10.97.0.6"]);
         assert_eq!(cluster.names(id::SERVICE_CIDRS), ["kubernetes", "more"]);
+        cluster.remove(&ObjectKey::new(id::IP_ADDRESSES, "", "10.96.0.5"));
+        cluster.settle(&[&ranges]);
+        assert_eq!(cluster.names(id::IP_ADDRESSES), ["10.96.0.5", "10.97.0.6"]);
         let more = ObjectKey::new(id::SERVICE_CIDRS, "", "more");
         let mut body = cluster.value(&more);
         assert_eq!(body["status"]["conditions"][0]["status"], "True");

@@ -1,5 +1,6 @@
 //! The next step for a claim: protection, default class, a volume that is there or a new one, the binding, its size.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -9,11 +10,11 @@ use super::{claims_of, default_class, protect};
 use shoal_kube::json::{at, text};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Quantity, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Quantity, Timestamp};
 use shoal_plan::select;
 use shoal_plan::storage::{
-    CLAIM_PROTECTION, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeRef, data_source, disk_size, expansion, local,
-    waits_for_consumer,
+    CLAIM_PROTECTION, ClaimFacts, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeFacts, VolumeRef, data_source,
+    disk_size, expansion, local, waits_for_consumer,
 };
 use shoal_plan::write::{annotate, patch};
 use shoal_plan::{Command, Snapshot, write};
@@ -25,6 +26,26 @@ const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 const BETA_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
 /// The condition of a local claim whose node is dead or gone.
 const NODE_UNAVAILABLE: &str = "NodeUnavailable";
+
+/// The unbound claims that a changed class, volume or node may help. A bound claim is marked through its volume's
+/// `claimRef`, in the old version or the new.
+pub(super) fn wakes(changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+    let of = |resource| changed.iter().filter(move |object| object.key.is(resource));
+    let volumes: BTreeSet<&ObjectKey> = of(id::PERSISTENT_VOLUMES).map(|volume| &volume.key).collect_tree();
+    let helps_all = of(id::STORAGE_CLASSES).next().is_some()
+        || of(id::PERSISTENT_VOLUMES).any(|volume| VolumeFacts::of(volume).is_ok_and(|volume| volume.claim.is_none()));
+    let has_nodes = of(id::NODES).next().is_some();
+    if !helps_all && !has_nodes && volumes.is_empty() {
+        return Vec::new();
+    }
+    let claims = snapshot.list(id::PERSISTENT_VOLUME_CLAIMS, None).filter(|claim| {
+        let Some(facts) = ClaimFacts::of(claim).ok().filter(|facts| facts.phase != "Bound") else { return false };
+        let has = |annotation| select::annotation(claim, annotation).is_some();
+        let awaits_local_volume = has(SELECTED_NODE) && !has(PROVISIONER);
+        helps_all || facts.volume().map_or(has_nodes && awaits_local_volume, |volume| volumes.contains(&volume))
+    });
+    claims.map(|claim| claim.key.clone()).collect()
+}
 
 pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Command>, DecodeError> {
     let is_needed = || is_used(claim.object, snapshot) || super::snapshots::is_being_copied(claim, snapshot);
@@ -116,6 +137,12 @@ fn provision_local(
     node: Option<&str>,
     snapshot: &Snapshot,
 ) -> Result<Option<Vec<Command>>, String> {
+    if let Some(kind) = populator_kind(claim) {
+        // As in external-provisioner: the populator fills a claim of its own, and then hands over that volume.
+        let message = format!("waiting for the volume populator of the kind {kind} to provide a volume");
+        let event = write::event(claim.object, false, "Provisioning", message);
+        return Ok((node.is_some() || !waits_for_consumer(class)).then(|| vec![event]));
+    }
     let data = data_source::locate(claim, snapshot)?;
     let is_possible = |node: &&Arc<Object>| data.as_ref().is_none_or(|data| *node.key.name == *data.node);
     let mut sizes = snapshot.list(id::NODES, None).filter(is_possible).map(|node| disk_size::check(claim.size, node));
@@ -135,6 +162,12 @@ fn provision_local(
         // The scheduler chooses again.
         annotate(claim.object, SELECTED_NODE, None)
     }]))
+}
+
+/// The kind of the claim's data source, unless it is one that provisioners copy themselves.
+fn populator_kind<'c>(claim: &'c ClaimRef<'_>) -> Option<&'c str> {
+    let kind = claim.spec.data_source_ref.as_ref()?.kind.as_str();
+    (!matches!(kind, "PersistentVolumeClaim" | "VolumeSnapshot")).then_some(kind)
 }
 
 fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, DecodeError> {

@@ -288,3 +288,49 @@ fn a_local_claim_says_that_its_node_is_away_and_leaves_its_growth_to_the_node() 
         );
     }
 }
+
+#[test]
+fn volume_populator_hands_over_its_volume() {
+    let source = json!({ "dataSourceRef": { "apiGroup": "example.com", "kind": "Seed", "name": "s" } });
+    let mut cluster =
+        cluster(&[claim("prime", json!({})), user("fill", "prime"), claim("target", source), user("app", "target")]);
+    assert_eq!(work(&mut cluster), [VolumeTask::Provision]);
+    let uid = all(&cluster, CLAIMS, "/metadata/uid").remove(1);
+    let key = ObjectKey::new(VOLUMES, "", &cluster.names(VOLUMES)[0]);
+    let reference = json!({ "namespace": "default", "name": "target", "uid": uid });
+    cluster.edit(&key, |volume| volume["spec"]["claimRef"] = reference);
+    settle(&mut cluster);
+    assert_eq!(all(&cluster, CLAIMS, "/status/phase"), ["Lost", "Bound"]);
+    let has_event = |reason: &str| cluster.events.iter().any(|event| event.starts_with(reason));
+    assert!(has_event("Provisioning:") && !has_event("ProvisioningFailed:"), "{:?}", cluster.events);
+
+    cluster.delete(&ObjectKey::new(id::PODS, "default", "fill"), None, Some(0));
+    cluster.delete(&ObjectKey::new(CLAIMS, "default", "prime"), None, None);
+    assert_eq!(work(&mut cluster), []);
+    assert_eq!(all(&cluster, CLAIMS, "/status/phase"), ["Bound"]);
+}
+
+#[test]
+fn ephemeral_claim_is_created_when_its_name_becomes_free() {
+    let other = claim("my-pod-data", json!({}));
+    let mut pod = pod("my-pod", json!({}));
+    let ephemeral = json!({ "volumeClaimTemplate": { "metadata": {}, "spec": other["spec"] } });
+    pod["spec"]["volumes"] = json!([{ "name": "data", "ephemeral": ephemeral }]);
+    let mut cluster = cluster(&[other, pod]);
+    cluster.remove(&ObjectKey::new(CLAIMS, "default", "my-pod-data"));
+    cluster.settle(&[&PersistentVolumes]);
+    assert_eq!(all(&cluster, CLAIMS, "/metadata/ownerReferences/0/name"), ["my-pod"]);
+}
+
+#[test]
+fn claim_protection_ends_with_an_unreadable_pod() {
+    let mut cluster = cluster(&[claim("x", json!({}))]);
+    let pod = ObjectKey::new(id::PODS, "default", "broken");
+    cluster.plant(&pod, "{");
+    cluster.delete(&ObjectKey::new(CLAIMS, "default", "x"), None, None);
+    settle(&mut cluster);
+    assert_eq!(cluster.names(CLAIMS), ["x"]);
+    cluster.remove(&pod);
+    settle(&mut cluster);
+    assert!(cluster.names(CLAIMS).is_empty());
+}

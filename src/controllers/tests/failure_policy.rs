@@ -161,3 +161,17 @@ fn a_pod_whose_claim_turns_out_to_be_local_stops_being_fenced() {
     cluster.put(claim("late", json!({ "storageClassName": "local" })));
     assert_eq!(settle(&mut cluster, &key), (Some(false), 300));
 }
+
+#[test]
+fn change_to_recreate_raises_the_tolerations_of_running_pods() {
+    let mut cluster = cluster();
+    let [mut deployment, mut set] = ["Deployment", "ReplicaSet"].map(|kind| manifest(kind, "web", json!({})));
+    deployment["metadata"]["name"] = "app".into();
+    deployment["metadata"]["uid"] = "app".into();
+    set["metadata"]["uid"] = "web".into();
+    set["metadata"]["ownerReferences"] = owner("Deployment", "app");
+    let [deployment, _, pod] = [deployment, set, pod_with("ReplicaSet/web")].map(|body| cluster.put(body));
+    assert_eq!(settle(&mut cluster, &pod).1, 5);
+    cluster.edit(&deployment, |body| body["spec"]["strategy"] = json!({ "type": "Recreate" }));
+    assert_eq!(settle(&mut cluster, &pod).1, 300);
+}
