@@ -54,7 +54,10 @@ fn list_mutants(scenario: Scenario) {
     let mutants = match scenario {
         Scenario::Node => &MUTANTS[..],
         Scenario::Autoscaling => return autoscaling::PLANTED_FAULTS.iter().for_each(|name| println!("{name}")),
-        Scenario::Workloads => return faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
+        Scenario::Workloads => {
+            let wrapped = faults::ALL.iter().map(|fault| &fault.name);
+            return wrapped.chain(faults::IN_PRODUCT).for_each(|name| println!("{name}"));
+        }
         Scenario::Devices => return devices::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Storage => return storage::faults::ALL.iter().for_each(|fault| println!("{}", fault.name)),
         Scenario::Outages => {

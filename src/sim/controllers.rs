@@ -54,7 +54,9 @@ async fn life(home: &Home, audit: &mut WorkloadAudit, trace: &Trace, nth: u64, e
                 };
                 tokio::time::timeout(within, rest)
                     .await
-                    .map_err(|_| format!("the cluster did not converge within {within:?}"))
+                    .map_err(|_| format!("the cluster did not converge within {within:?}"))?;
+                users::relabel(&node.client).await?;
+                node.expect_nothing_to_do().await
             }
         }
     };

@@ -54,9 +54,11 @@ async fn life(home: &Home, audit: &mut DeviceAudit, trace: &Trace, nth: u64, end
                 let _ = tokio::time::timeout(after, both).await;
                 Ok(())
             }
-            LifeEnd::Converge(within) => tokio::time::timeout(within, drain(&node, rng))
-                .await
-                .map_err(|_| format!("the cluster did not converge within {within:?}")),
+            LifeEnd::Converge(within) => {
+                let drained = tokio::time::timeout(within, drain(&node, rng)).await;
+                drained.map_err(|_| format!("the cluster did not converge within {within:?}"))?;
+                node.expect_nothing_to_do().await
+            }
         }
     };
     tokio::select! {

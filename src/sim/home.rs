@@ -17,8 +17,9 @@ use serde_json::Value;
 
 use super::client::{Answer, Api, Ask, Client};
 use super::clock::SimClock;
-use super::controllers::faults::{PlantedFault, plant};
+use super::controllers::faults::PlantedFault;
 use super::holdings::{self, Holding, LOG_ROOT};
+use super::quiet::{IDLE_WITHIN, NOTHING_TO_DO, NodeControllers};
 use shoal_actors::agent::ImagePuller;
 use shoal_actors::agent::parts::{MachineFacts as AgentMachine, NodeSettings as AgentSettings};
 use shoal_actors::node::{Core, Node, NodeParts};
@@ -74,6 +75,7 @@ pub struct Started {
     /// Its store.
     pub store: Store,
     node: Node,
+    controllers: NodeControllers,
 }
 
 impl Home {
@@ -167,11 +169,12 @@ impl Home {
             mesh: None,
             guard: Arc::default(),
         };
-        let node = Node::assemble_with(parts, |controller| plant(self.planted, controller), more)
+        let controllers = NodeControllers::default();
+        let node = Node::assemble_with(parts, |controller| controllers.wrap(self.planted, controller), more)
             .await
             .map_err(|error| error.to_string())?;
         let client = client(node.service.clone());
-        Ok(Some(Started { client, store, node }))
+        Ok(Some(Started { client, store, node, controllers }))
     }
 
     /// Everything that it has of pods.
@@ -188,6 +191,22 @@ impl Home {
 }
 
 impl Started {
+    /// Checks INV-Q1. Call it when the users have stopped.
+    pub async fn expect_nothing_to_do(&self) -> Result<(), String> {
+        let deadline = tokio::time::Instant::now() + IDLE_WITHIN;
+        loop {
+            let now = self.node.service.registry.world().clock.now();
+            let writes = self.controllers.pending_writes(None, &self.node.cache.snapshot(), now);
+            if writes.is_empty() {
+                return Ok(());
+            }
+            if tokio::time::Instant::now() >= deadline {
+                return Err(format!("{NOTHING_TO_DO}: {}", writes.join("; ")));
+            }
+            tokio::time::sleep(IDLE_WITHIN / 10).await;
+        }
+    }
+
     /// Waits until the node has ended by itself.
     pub async fn failed(&self) {
         self.node.failed().await;

@@ -4,9 +4,10 @@
 //! Rooms: `body` what of a machine pods need; `boot` a node's tree on it; `users` who deploy; `census` what runs on all
 //! machines, and how things stand at the end; `workers` the copies of nodes without a replica; `events` those of a replica.
 //! `pod_audit` detects harm to workloads, using `reachability`; `toggles` writes repeating values through the API;
-//! `edge` simulates the edge processes.
+//! `edge` simulates the edge processes, and `autoscalers` the load during outages.
 //! Machines, faults, time and network are the cluster's.
 
+pub mod autoscalers;
 pub mod boot;
 pub mod census;
 pub mod edge;

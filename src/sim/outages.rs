@@ -16,14 +16,18 @@ mod processes;
 mod restore;
 mod statuses;
 
+use std::time::Duration;
+
 use rand::{Rng as _, SeedableRng as _};
 
-use self::driver::OutageDriver;
+use self::driver::{AVAILABLE, OutageDriver};
+use self::restore::on_node;
 use crate::cluster::fleet::Fleet;
 use crate::cluster::run::ClusterOptions;
 use crate::cluster::storm::Storm;
 use crate::controllers::faults::PlantedFault;
-use crate::reached;
+use crate::nodes::autoscalers;
+use crate::{home, reached};
 use shoal_world::entropy::Rng;
 
 /// Selects this scenario for a run of whole nodes.
@@ -53,6 +57,8 @@ const OUTAGES: &[(&str, Outage)] = &[
     ("rounds-of-panics", panics::every_task),
     ("restores", restore::under_running_controllers),
     ("final-phases-written", statuses::final_phase_written),
+    ("boots-without-contact", machines::boots_without_contact),
+    ("disks-hung", machines::disk_hangs),
 ];
 
 /// Random outages come from this many first entries, so that an appended outage changes no other seed's run.
@@ -72,6 +78,10 @@ pub fn names() -> Vec<&'static str> {
 /// The first expectation that failed.
 pub fn run(fleet: &mut Fleet, storm: &mut Storm, options: &ClusterOptions) -> Result<(), String> {
     let mut driver = OutageDriver { fleet, storm, rng: Rng::seed_from_u64(options.seed ^ 0x6f75_7461_6765) };
+    driver.expect_by(Duration::from_secs(30), AVAILABLE, "the nodes start", |fleet| {
+        fleet.sites.iter().all(|site| site.node().is_some())
+    })?;
+    on_node(&mut driver, 0, |service| autoscalers::enable(home::client(service)))?;
     let mut selected = OUTAGES.get((options.seed % SELECTOR) as usize);
     for _ in 0..options.minutes {
         let drawn = OUTAGES.get(driver.rng.random_range(0..DRAWN));
@@ -83,4 +93,13 @@ pub fn run(fleet: &mut Fleet, storm: &mut Storm, options: &ClusterOptions) -> Re
         driver.fleet.shared.met(name, 0);
     }
     Ok(())
+}
+
+/// Expects that the autoscalers still act after the outages.
+///
+/// # Errors
+/// The first expectation that failed.
+pub fn exercise_autoscalers(fleet: &mut Fleet, storm: &mut Storm) -> Result<(), String> {
+    let mut driver = OutageDriver { rng: Rng::seed_from_u64(fleet.seed), fleet, storm };
+    on_node(&mut driver, 0, |service| autoscalers::exercise(home::client(service)))
 }

@@ -26,6 +26,9 @@ pub(super) struct Guarded<'a> {
 
 impl Guarded<'_> {
     /// See [`Controller::marks`].
+    #[fault("ignore-old-versions", if snapshot.get(&object.key).is_some_and(|new| new.revision > object.revision) {
+        return Vec::new();
+    })]
     pub fn marks(self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
         let work = self.work(Some(&object.key), Some(object));
         if self.guard.skips(work) {

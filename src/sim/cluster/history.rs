@@ -181,6 +181,8 @@ pub struct End {
     pub unsettled: Vec<String>,
     /// What machines had of pods that are not theirs, [`super::run::CLEANS_WITHIN`] after all else had settled.
     pub leftovers: Vec<String>,
+    /// The writes that a full pass of the controllers still planned.
+    pub pending_writes: Vec<String>,
     /// By machine.
     pub replicas: BTreeMap<Slot, FinalReplica>,
 }

@@ -19,6 +19,7 @@ mod one_writer_per_epoch;
 mod operations_are_linearizable;
 mod operations_happen_at_most_once;
 mod pods_run_once;
+mod quiet_cluster_plans_nothing;
 mod revisions_are_unique_and_ordered;
 mod sets_settle;
 #[cfg(test)]
@@ -61,5 +62,9 @@ pub const ALWAYS: &[Invariant] = &[
 ];
 
 /// What holds at the end.
-pub const AT_LAST: &[Invariant] =
-    &[everything_converges::INVARIANT, sets_settle::INVARIANT, nothing_stays_of_gone_pods::INVARIANT];
+pub const AT_LAST: &[Invariant] = &[
+    everything_converges::INVARIANT,
+    sets_settle::INVARIANT,
+    nothing_stays_of_gone_pods::INVARIANT,
+    quiet_cluster_plans_nothing::INVARIANT,
+];

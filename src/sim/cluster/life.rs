@@ -18,6 +18,7 @@ use crate::mesh::net::Slot;
 use crate::mesh::time::NodeClock;
 use crate::nodes::pod_host::PodHost;
 use crate::nodes::{boot, events, toggles, users, workers};
+use crate::quiet::NodeControllers;
 use crate::{home, storage};
 use shoal_actors::cluster::feed::directory::WorkerDirectory;
 use shoal_actors::cluster::feed::follower::Follower;
@@ -130,14 +131,15 @@ pub async fn live(lease: Seat) {
 
 /// Lives as a whole node, with users of its API, until that or the store ends.
 async fn be_a_node(lease: &Seat, body: &PodHost, store: &Store) -> Error {
-    let node = match boot::start(lease, body, store).await {
+    let controllers = NodeControllers::default();
+    let node = match boot::start(lease, body, store, &controllers).await {
         Ok(node) => node,
         Err(why) => {
             lease.shared.trace.note(format!("n{} does not start: {why}", lease.slot));
             return Error::Unavailable;
         }
     };
-    lease.view.started(NodeHandles { service: node.service.clone(), cache: node.cache.clone() });
+    lease.view.started(NodeHandles { service: node.service.clone(), cache: node.cache.clone(), controllers });
     let users = async {
         // Below this level every StatefulSet pod is fenced, which the invariants do not allow for.
         while store.level() < level::FAILURE_POLICY && !store.is_worker() {

@@ -18,6 +18,7 @@ use crate::mesh::time::{Hand, NodeClock, SimTime};
 use crate::nodes::pod_host::PodHost;
 use crate::nodes::{census, workers};
 use crate::outages::{self, OutageScenario};
+use crate::quiet::IDLE_WITHIN;
 use crate::reached::{self, Reached};
 use crate::run::Breach;
 use crate::stall;
@@ -184,6 +185,9 @@ fn live(fleet: &mut Fleet, storm: &mut Storm, options: ClusterOptions) -> Result
     }
     let stormy = fleet.hand.at();
     storm.heal(fleet)?;
+    if options.outages.is_some() {
+        outages::exercise_autoscalers(fleet, storm)?;
+    }
     pass(fleet, storm, stormy + USED_FOR)?;
     fleet.shared.be_quiet();
     let within = if options.whole { SETTLES_WITHIN } else { CONVERGES_WITHIN };
@@ -249,10 +253,15 @@ fn converge(fleet: &mut Fleet, storm: &mut Storm, until: SimTime) -> Result<(), 
         let leftovers = if fleet.is_of_whole_nodes() { census::leftovers(fleet) } else { Vec::new() };
         let ends = settled.map_or(next >= until, |at| leftovers.is_empty() || next >= at + CLEANS_WITHIN);
         if ends {
+            let pending_writes = census::pending_writes(fleet);
+            if !pending_writes.is_empty() && leftovers.is_empty() && settled.is_some_and(|at| next < at + IDLE_WITHIN) {
+                continue;
+            }
             let mut history = fleet.shared.history.lock();
             history.end.unsettled = unsettled;
             history.end.workers.clone_from(&fleet.workers);
             history.end.leftovers = leftovers;
+            history.end.pending_writes = pending_writes;
             history.end.agreed = agreed.then_some(next);
             history.end.replicas = replicas.into_iter().collect_tree();
             return Ok(());

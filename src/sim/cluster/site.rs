@@ -13,6 +13,7 @@ use crate::mesh::machine::Machine;
 use crate::mesh::net::Slot;
 use crate::mesh::time::{NodeClock, SimTime};
 use crate::nodes::pod_host::PodHost;
+use crate::quiet::NodeControllers;
 use shoal_actors::cluster::feed::follower::Follower;
 use shoal_api::server::service::Service;
 use shoal_mesh::router::ActorRouter;
@@ -102,6 +103,7 @@ pub struct NodeHandles {
     pub service: Arc<Service>,
     /// Its object cache.
     pub cache: Arc<ObjectCache>,
+    pub controllers: NodeControllers,
 }
 
 impl ProcessView {

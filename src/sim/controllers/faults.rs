@@ -21,6 +21,9 @@ pub struct PlantedFault {
     pub(crate) spoil: fn(&mut Vec<Command>, &Object, &Snapshot),
 }
 
+/// The faults planted in the product's own code that this scenario detects.
+pub const IN_PRODUCT: &[&str] = &["ignore-old-versions"];
+
 /// One for each invariant.
 pub const ALL: &[PlantedFault] = &[
     PlantedFault {

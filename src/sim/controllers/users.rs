@@ -44,6 +44,21 @@ pub(super) async fn stop(client: &Client) {
     scale(client, "deployments/large", 1).await;
 }
 
+/// Puts a pod behind a Service and takes it out again. Only the pod's old version then leads to the Service.
+pub(super) async fn relabel(client: &Client) -> Result<(), String> {
+    let service = object("canary", json!({"selector": {"canary": "yes"}, "ports": [{"port": 80}]}));
+    let mut answers = vec![client.post(&format!("{CORE}/services"), service).await];
+    let pods = client.get(&format!("{CORE}/pods?labelSelector=app=guarded")).await;
+    // A short run can end before the workload is created.
+    let Some(pod) = list(&pods.body, "/items").first() else { return Ok(()) };
+    let path = format!("{CORE}/pods/{}", text(pod, "/metadata/name"));
+    for value in ["yes", "no"] {
+        answers.push(client.patch(&path, json!({"metadata": {"labels": {"canary": value}}})).await);
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    answers.iter().find(|answer| !answer.done()).map_or(Ok(()), |answer| Err(format!("failed to relabel: {answer:?}")))
+}
+
 async fn change(client: &Client, rng: &mut Rng) -> Answer {
     let nth = rng.random_range(0..5);
     match rng.random_range(0..12) {

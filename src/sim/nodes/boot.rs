@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::autoscalers;
 use super::edge::SimEdgeProbe;
 use super::pod_host::{DECLARE_AFTER, PodHost};
 use crate::cluster::keys::KeyHolder;
 use crate::cluster::life::Seat;
 use crate::cluster::quorum_driver::TERMS;
 use crate::cluster::workload::Shared;
-use crate::controllers::faults::plant;
+use crate::quiet::NodeControllers;
 use shoal_actors::cluster::cluster_config::ClusterConfig;
 use shoal_actors::cluster::feed::server::FeedServer;
 use shoal_actors::cluster::quorum_controller::QuorumController;
@@ -32,7 +33,7 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Where its tree does not start.
-pub async fn start(seat: &Seat, body: &PodHost, store: &Store) -> Result<Node, String> {
+pub async fn start(seat: &Seat, body: &PodHost, store: &Store, controllers: &NodeControllers) -> Result<Node, String> {
     let Seat { name, keys, world, has_workers, view, .. } = seat;
     if !store.leads() {
         // Nobody may be there yet.
@@ -44,10 +45,12 @@ pub async fn start(seat: &Seat, body: &PodHost, store: &Store) -> Result<Node, S
     let directory = view.follower();
     let share = |core: &Core| {
         directory.iter().filter_map(|one| one.directory()).for_each(|one| one.show_in(core.cache.clone()));
-        share(core, keys, world, &seat.shared).into_iter().chain(feed).collect()
+        let autoscalers = body.outages.map(|_| autoscalers::start(core, &name.0, &keys.mesh, body.machine().clone()));
+        share(core, keys, world, &seat.shared).into_iter().chain(feed).chain(autoscalers.unwrap_or_default()).collect()
     };
     let planted = body.storage.and_then(|storage| storage.planted).or(body.outages.and_then(|outages| outages.planted));
-    Node::assemble_with(parts, |controller| plant(planted, controller), share).await.map_err(|error| error.to_string())
+    let node = Node::assemble_with(parts, |controller| controllers.wrap(planted, controller), share).await;
+    node.map_err(|error| error.to_string())
 }
 
 /// What a node does for its cluster.

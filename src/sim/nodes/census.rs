@@ -14,6 +14,7 @@ use crate::judge::{self, is_ready};
 use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
 use crate::reached;
+use shoal_kube::json::list;
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, Scope};
 use shoal_plan::cluster::fencing::UNREACHABLE;
@@ -186,6 +187,29 @@ pub fn leftovers(fleet: &Fleet) -> Vec<String> {
         strays.map(|one| format!("{} has {} of {}", site.name, one.what, one.pod)).collect::<Vec<_>>()
     };
     fleet.sites.iter().flat_map(of_machine).collect()
+}
+
+/// The writes that a full pass of every controller plans, on the node that runs it.
+pub fn pending_writes(fleet: &Fleet) -> Vec<String> {
+    let of_node = |site: &Site| {
+        let node = site.node()?;
+        let now = site.clock.shows(fleet.hand.at());
+        Some(node.controllers.pending_writes(Some(&*site.name.0), &node.cache.snapshot(), now))
+    };
+    fleet.sites.iter().filter_map(of_node).flatten().collect()
+}
+
+/// Whether the ready endpoints of the Service `name` are exactly the running pods of the workload with that name.
+pub fn has_exact_endpoints(fleet: &Fleet, name: &str) -> bool {
+    let objects = fleet.leader().map(|store| objects(&store)).unwrap_or_default();
+    let slices = objects.iter().filter(|(resource, slice)| {
+        resource == "endpointslices" && text(slice, "/metadata/labels/kubernetes.io~1service-name") == name
+    });
+    let endpoints = slices.flat_map(|(_, slice)| list(slice, "/endpoints"));
+    let ready = endpoints.filter(|endpoint| endpoint.pointer("/conditions/ready") == Some(&Value::Bool(true)));
+    let ready: BTreeSet<String> = ready.map(|endpoint| text(endpoint, "/targetRef/uid").to_owned()).collect_tree();
+    let pods = running(fleet).into_iter().filter(|container| container.pod.starts_with(name));
+    ready == pods.map(|container| container.uid).collect_tree::<BTreeSet<_>>()
 }
 
 /// Every object of the users, with its resource.

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use super::users::IMAGE;
 use crate::cluster::run::ClusterOptions;
 use crate::holdings::{self, Holding, LOG_ROOT};
 use crate::mesh::net::Slot;
@@ -34,8 +35,6 @@ use shoal_world::entropy::SeededEntropy;
 pub const DECLARE_AFTER: Duration = Duration::from_secs(3);
 /// How long pods that say nothing stay on a node that was declared dead.
 pub const TOLERATION: Duration = Duration::from_secs(5);
-/// The only image.
-pub const IMAGE: &str = "sim.local/app:1";
 /// Images that are pulled at the same time.
 const PULLS: usize = 4;
 

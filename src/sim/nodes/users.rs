@@ -7,7 +7,6 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
-use super::pod_host::IMAGE;
 use crate::client::{Answer, Client};
 use crate::cluster::workload::Shared;
 use crate::mesh::net::Slot;
@@ -15,6 +14,8 @@ use crate::reached;
 use shoal_kube::json::{at, set};
 use shoal_world::entropy::Rng;
 
+/// The only image.
+pub const IMAGE: &str = "sim.local/app:1";
 /// Where they deploy.
 pub const NAMESPACE: &str = "sim";
 /// Deployments of one pod that must not run twice.
@@ -163,15 +164,17 @@ fn deployment(name: &str, replicas: usize, strategy: &str, annotations: &Value) 
 }
 
 fn template(name: &str, annotations: &Value) -> Value {
+    // Only a declared request can be resized.
+    let resources = if name == WEB { json!({"requests": {"memory": "100Mi"}}) } else { json!({}) };
     json!({
         "metadata": {"labels": {"app": name}, "annotations": annotations},
         "spec": {
             "terminationGracePeriodSeconds": 2,
-            "containers": [{"name": "c", "image": IMAGE, "args": ["sleep", "forever"]}],
+            "containers": [{"name": "c", "image": IMAGE, "args": ["sleep", "forever"], "resources": resources}],
         },
     })
 }
 
-fn apps(resource: &str, name: &str) -> String {
+pub(super) fn apps(resource: &str, name: &str) -> String {
     format!("/apis/apps/v1/namespaces/{NAMESPACE}/{resource}/{name}")
 }

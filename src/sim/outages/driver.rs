@@ -12,7 +12,7 @@ use crate::cluster::storm::Storm;
 use crate::mesh::net::Slot;
 use crate::mesh::time::SimTime;
 use crate::nodes::census;
-use crate::nodes::users::{WEB, WEB_REPLICAS};
+use crate::nodes::users::{UNFENCED_SET, WEB, WEB_REPLICAS};
 use shoal_model::CollectTree as _;
 use shoal_runtime::ContainerId;
 use shoal_world::entropy::Rng;
@@ -23,6 +23,8 @@ pub const PODS_STAY: &str = "INV-O1 pods-outlive-outages";
 pub const AVAILABLE: &str = "INV-O2 cluster-is-available";
 /// The death of a machine is handled within the documented times.
 pub const TIMELY: &str = "INV-O3 failover-is-timely";
+/// The ready endpoints of a Service are its running pods.
+const ENDPOINTS: &str = "INV-O7 endpoints-match-running-pods";
 
 /// Maximum time for the cluster to become healthy after it starts or an outage ends.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
@@ -103,14 +105,23 @@ impl OutageDriver<'_> {
             problems.extend((!self.fleet.is_whole()).then(|| "the replicas are not in sync".to_owned()));
             problems.extend((web_pods(self.fleet).len() != WEB_REPLICAS).then(|| format!("{WEB} is incomplete")));
             if problems.is_empty() {
+                self.wait(STEADY_FOR)?;
+                self.expect_endpoints()?;
                 // The random part varies the phase of the outage against the periodic timers.
-                return self.wait(STEADY_FOR).and_then(|()| self.wait_random(0..1_000));
+                return self.wait_random(0..1_000);
             }
             if self.now() >= deadline {
                 return Err(format!("{AVAILABLE}: not healthy within {HEALTHY_WITHIN:?}: {problems:?}"));
             }
             self.wait(HEALTH_INTERVAL)?;
         }
+    }
+
+    /// Expects that the Services lead to all running pods of their workloads, and to no others.
+    pub fn expect_endpoints(&mut self) -> Result<(), String> {
+        self.expect_by(self.now() + Duration::from_secs(3), ENDPOINTS, "the endpoints are the running pods", |fleet| {
+            [WEB, UNFENCED_SET].iter().all(|service| census::has_exact_endpoints(fleet, service))
+        })
     }
 
     /// The machine of the only leader.

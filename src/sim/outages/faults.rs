@@ -9,8 +9,14 @@ use shoal_kube::resource::id;
 use shoal_plan::{Command, Snapshot, write};
 
 /// The faults planted in the product's own code that this scenario detects.
-pub const IN_PRODUCT: &[&str] =
-    &["fence-every-pod", "sweep-on-stale-state", "declare-in-any-term", "noop-without-barrier", "ignore-task-panic"];
+pub const IN_PRODUCT: &[&str] = &[
+    "fence-every-pod",
+    "sweep-on-stale-state",
+    "declare-in-any-term",
+    "noop-without-barrier",
+    "ignore-task-panic",
+    "start-unconfirmed",
+];
 
 /// The faults that wrap a controller.
 pub const ALL: &[PlantedFault] =

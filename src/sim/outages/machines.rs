@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
+use serde_json::{Value, json};
 
 use super::driver::{AVAILABLE, Containers, OutageDriver, PODS_STAY, TIMELY, leader, web_pods};
+use super::network::{heal, isolate};
+use super::restore::on_node;
 use crate::cluster::fleet::Fleet;
 use crate::cluster::site::{Site, usual};
 use crate::mesh::net::Slot;
-use crate::nodes::users::{WEB, WEB_REPLICAS};
-use crate::reached;
+use crate::nodes::users::{NAMESPACE, UNFENCED_SET, WEB, WEB_REPLICAS};
+use crate::{home, reached};
 use shoal_world::disk::sim::Faults;
 
 /// From the death of a machine until every other node stops routing to its pods: "about 1 s".
@@ -20,6 +24,8 @@ const NOT_READY_WITHIN: Duration = Duration::from_secs(3);
 const REPLACED_WITHIN: Duration = Duration::from_secs(10);
 /// Duration of every sync of a slow disk.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
+/// Duration of a sync that hangs.
+const HUNG_SYNC: Duration = Duration::from_secs(20);
 /// Offsets that a wall clock steps to. The largest exceeds every toleration and grace period.
 const CLOCK_OFFSETS_SECONDS: [i64; 6] = [-3_600, -400, -20, 20, 400, 3_600];
 
@@ -34,6 +40,56 @@ pub fn follower_dies(driver: &mut OutageDriver<'_>) -> Result<(), String> {
 /// The leader's machine loses power.
 pub fn leader_dies(driver: &mut OutageDriver<'_>) -> Result<(), String> {
     dies(driver, driver.leader()?)
+}
+
+/// A machine dies, and an administrator releases its StatefulSet pod. The machine then boots without a network, and
+/// with a store in which the pod is still its own.
+pub fn boots_without_contact(driver: &mut OutageDriver<'_>) -> Result<(), String> {
+    let mut before = driver.unfenced_containers();
+    let stateful: Vec<_> = before.iter().filter(|(_, _, pod)| pod.starts_with(UNFENCED_SET)).cloned().collect();
+    let (victim, _, name) = stateful.choose(&mut driver.rng).cloned().ok_or("no StatefulSet pod runs")?;
+    // The taint would also delete the bare pod, which later outages need.
+    let has_bare_pod = before.iter().any(|(slot, _, pod)| *slot == victim && pod == "bare");
+    let uses_taint = !has_bare_pod && driver.rng.random_bool(0.75);
+    before.retain(|(slot, ..)| *slot != victim);
+    let survivor = (victim + 1) % driver.slots().end;
+    driver.fleet.lose_power(victim);
+    driver.wait(NOT_READY_WITHIN)?;
+    if uses_taint {
+        let taints = json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]);
+        set_taints(driver, survivor, victim, taints)?;
+    } else {
+        let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{name}?gracePeriodSeconds=0");
+        on_node(driver, survivor, |service| async move {
+            let response = home::client(service).delete(&path, Value::Null).await;
+            response.done().then_some(()).ok_or_else(|| format!("{AVAILABLE}: {response:?}"))
+        })?;
+    }
+    driver.expect_by(driver.now() + REPLACED_WITHIN, TIMELY, "the released pod runs elsewhere", |fleet| {
+        fleet.pod_audit.containers().any(|(_, _, pod)| pod.name == name)
+    })?;
+    isolate(driver, victim);
+    driver.fleet.boot(victim)?;
+    driver.wait(Duration::from_secs(20))?;
+    if uses_taint {
+        set_taints(driver, survivor, victim, Value::Null)?;
+    }
+    heal(driver);
+    driver.expect_survivors(&before)
+}
+
+/// The syncs of the leader's disk hang, while its process and its network work.
+pub fn disk_hangs(driver: &mut OutageDriver<'_>) -> Result<(), String> {
+    let before = driver.unfenced_containers();
+    let victim = driver.leader()?;
+    let since = driver.now();
+    driver.site(victim)?.set_faults(Faults { sync_takes: (HUNG_SYNC, HUNG_SYNC), ..usual() });
+    driver.expect_by(since + HUNG_SYNC, AVAILABLE, "a write succeeds without that disk", |fleet| {
+        fleet.shared.history.lock().api_patches.last().is_some_and(|patch| patch.sent > since + SLOW_SYNC)
+    })?;
+    driver.wait((since + HUNG_SYNC).saturating_sub(driver.now()))?;
+    driver.site(victim)?.set_faults(usual());
+    driver.expect_survivors(&before)
 }
 
 /// Every sync of every disk takes 1 s. Writes succeed, and a killed leader is replaced.
@@ -93,6 +149,7 @@ fn dies(driver: &mut OutageDriver<'_>, victim: Slot) -> Result<(), String> {
         driver.fleet.shared.met(reached::REPLACED, victim);
     }
     driver.wait(Duration::from_secs(20))?;
+    driver.expect_endpoints()?;
     for (_, id, name) in stranded.into_iter().filter(|(_, _, name)| !name.starts_with(WEB)) {
         if driver.fleet.pod_audit.pods.get(&id.pod_uid).is_none_or(|pod| pod.deleted) {
             return Err(format!("{PODS_STAY}: pod {name} was deleted before its toleration of 300 s expired"));
@@ -106,6 +163,16 @@ fn dies(driver: &mut OutageDriver<'_>, victim: Slot) -> Result<(), String> {
 fn is_withdrawn(fleet: &Fleet, node: &str) -> bool {
     let mut running = fleet.sites.iter().filter_map(Site::node);
     running.all(|handles| handles.cache.snapshot().doubted(node))
+}
+
+/// Replaces the taints of the node on `slot`, through the API of `via`.
+fn set_taints(driver: &mut OutageDriver<'_>, via: Slot, slot: Slot, taints: Value) -> Result<(), String> {
+    driver.fleet.shared.trace.note(format!("n{slot} gets the taints {taints}"));
+    on_node(driver, via, |service| async move {
+        let path = format!("/api/v1/nodes/n{slot}");
+        let response = home::client(service).patch(&path, json!({"spec": {"taints": taints}})).await;
+        response.done().then_some(()).ok_or_else(|| format!("{AVAILABLE}: {response:?}"))
+    })
 }
 
 fn expect_leader(driver: &mut OutageDriver<'_>) -> Result<(), String> {

@@ -34,12 +34,13 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// other pods running, and never run a `StatefulSet` pod twice.
 pub fn under_running_controllers(driver: &mut OutageDriver<'_>) -> Result<(), String> {
     let slot = driver.follower()?;
-    let backup = on_node(driver, slot, take_backup)?;
+    let violation = |error: String| format!("{RESTORED}: {error}");
+    let backup = on_node(driver, slot, take_backup).map_err(violation)?;
     fenced_pod_isolated(driver)?;
-    on_node(driver, slot, delete_parts)?;
+    on_node(driver, slot, delete_parts).map_err(violation)?;
     driver.wait_random(5_000..10_000)?;
     let before = driver.unfenced_containers();
-    on_node(driver, slot, |service| restore_backup(service, backup))?;
+    on_node(driver, slot, |service| restore_backup(service, backup)).map_err(violation)?;
     // A healthy cluster runs all replicas of the Deployment and the StatefulSets.
     driver.expect_survivors(&before)?;
     driver.expect_by(driver.now(), RESTORED, "the bare pod runs again", |fleet| {
@@ -68,8 +69,7 @@ where
     driver.expect_by(driver.now() + STEP_TIMEOUT, AVAILABLE, "the administrator's step ends", |_| {
         result.lock().is_some()
     })?;
-    let outcome = result.lock().take().ok_or("the step left no result")?;
-    outcome.map_err(|error| format!("{RESTORED}: {error}"))
+    result.lock().take().ok_or("the step left no result")?
 }
 
 async fn take_backup(service: Arc<Service>) -> Result<Vec<u8>, String> {
