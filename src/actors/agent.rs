@@ -36,6 +36,7 @@ mod services;
 pub mod shutdown;
 pub mod slots;
 mod spec;
+mod start_permission;
 pub mod state_guard;
 pub mod static_pods;
 pub mod tokens;
@@ -106,6 +107,7 @@ impl Actor for Agent {
             Message::SyncNode => roster.sync_node(),
             Message::Scarce(scarce) => roster.scarce(scarce),
             Message::Supervised(reply) => drop(reply.send(roster.supervised())),
+            Message::Confirmed => roster.confirmed(),
             Message::Judge => roster.judge(),
             Message::Sweep => roster.sweep(),
             Message::Present(here) => roster.present(here),

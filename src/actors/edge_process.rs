@@ -27,6 +27,7 @@ pub use shoal_edge::process::main;
 pub use shoal_edge::protocol::LogOptions;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_model::Revision;
+use shoal_plan::cluster::restore;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 use shoal_world::task::{RestartPolicy, TaskError, TaskObserver};
@@ -119,7 +120,8 @@ impl EdgeSupervisor {
         loop {
             let running = launch::find(&self.launcher.run).await?;
             let greeting = running.as_ref().map(|link| link.greeting.clone()).unwrap_or_default();
-            if source.has_begun() && self.is_current(greeting.revision).await {
+            let is_complete = source.has_begun() && !restore::is_awaited(&self.cache.snapshot());
+            if is_complete && self.is_current(greeting.revision).await {
                 self.handle.set_current();
                 if source.prepare(greeting.serves_ingress) {
                     return Ok(running);

@@ -49,6 +49,7 @@ pub mod security;
 pub mod selinux;
 pub mod shutdown;
 mod source_cache;
+pub mod start_permission;
 pub mod static_pod;
 pub mod status;
 pub mod trust_bundle;
@@ -91,8 +92,8 @@ pub fn step(pod: &Pod, observed: &Observed, now: Timestamp) -> Step {
             fenced::stop(pod, observed, since, now, &mut wake)
         }
         (_, Some(cause)) => ending::actions(pod, observed, cause, now, &mut wake),
-        (ContainerFence::Open, None) => build::actions(pod, observed, now, &mut wake),
-        (ContainerFence::Hold | ContainerFence::Stop { .. }, None) => Vec::new(),
+        (ContainerFence::Open, None) if observed.start_wait.is_none() => build::actions(pod, observed, now, &mut wake),
+        (_, None) => Vec::new(),
     };
     let (continued, actions) = actions.into_iter().partition(|action| observed.in_flight.contains(action));
     Step {

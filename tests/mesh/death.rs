@@ -12,11 +12,14 @@ use serde_json::Value;
 use super::harness::process::pin;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 use crate::cluster::node::web;
+use crate::margin::time_limit;
 
 /// Gossip gives a node up after 1.2 s, and the leader decides after 1.5 s.
 const EARLIEST: Duration = Duration::from_millis(1_400);
 /// The default toleration of a Deployment's pods.
 const TOLERATION: Duration = Duration::from_secs(5);
+/// The limit from the death of a machine until its Deployment pods are Ready elsewhere.
+const FAILOVER: Duration = Duration::from_secs(10);
 
 /// How the command line of the only pod ends.
 const ARGUMENTS: &[u8] = b"--text\0once-only\0";
@@ -113,6 +116,7 @@ fn a_killed_node_is_avoided_then_declared_then_replaced_and_comes_back() {
     assert!(withdrawn < declared, "{withdrawn:?}");
     assert!(declared >= EARLIEST, "{declared:?}");
     assert!(replaced >= EARLIEST + TOLERATION, "{replaced:?}");
+    time_limit("from the kill to Ready replacements", replaced, FAILOVER);
 
     c.up(&[]);
     c.wait_ready();

@@ -1,5 +1,7 @@
 //! Nodes that stand still, start again, or come back elsewhere.
 
+mod starts;
+
 use std::thread::sleep;
 use std::time::Duration;
 

@@ -32,6 +32,8 @@ pub enum Message {
     Supervised(RpcReplyPort<Vec<Supervised>>),
     /// Look for what no pod accounts for.
     Sweep,
+    /// The local store has everything that the cluster had committed when the agent started.
+    Confirmed,
     /// Judge the pods that must not run twice.
     Judge,
     /// Pod uids of all that is on the node.

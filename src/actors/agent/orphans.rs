@@ -61,6 +61,13 @@ impl Inventory {
         answer.unwrap_or_else(|_| Err(Error::System("the container runtime does not respond".to_owned())))
     }
 
+    /// Whether a container of the pod is running.
+    pub fn is_running(&self, uid: &str) -> bool {
+        let mut containers = self.containers.get(uid).into_iter().flatten();
+        self.sandboxes.contains(uid)
+            && containers.any(|one| matches!(one.incarnation.phase, IncarnationPhase::Running { .. }))
+    }
+
     /// The containers of one pod.
     pub fn of(&self, uid: &str) -> Vec<Found> {
         self.containers.get(uid).cloned().unwrap_or_default()

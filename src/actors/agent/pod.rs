@@ -33,7 +33,9 @@ impl Actor for PodSupervisor {
 
     async fn pre_start(&self, myself: ActorRef<PodMessage>, start: Start) -> Result<PodState, ActorProcessingErr> {
         let found = start.found.clone();
+        let start_wait = start.start_wait;
         let mut state = PodState::new(myself, start)?;
+        state.set_start_wait(start_wait);
         state.recall_pod_level(!found.is_empty()).await;
         state.recall_images(&found).await;
         state.recall_last_words().await;
@@ -63,6 +65,7 @@ impl Actor for PodSupervisor {
             PodMessage::Lost { container, attempt } => state.lost(&container, attempt),
             PodMessage::Exited { container, attempt, end } => state.exited(&container, attempt, end),
             PodMessage::Fence(verdict) => state.fence(verdict),
+            PodMessage::StartWait(wait) => state.set_start_wait(wait),
             PodMessage::Measure(reply) => state.measure(reply),
             PodMessage::Evict(why) => state.evict(why),
             PodMessage::ShutDown(grace) => state.shut_down(grace),

@@ -7,6 +7,7 @@ mod deferred_list;
 mod loops;
 mod permissions;
 mod resizes;
+mod starts;
 mod static_pods;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use super::own_pods::OwnPods;
 use super::pod::context::PodServices;
 use super::pod::{self, PodSupervisor};
 use super::services::AgentServices;
+use super::state_guard;
 use super::unreadable::Unreadable;
 use loops::Loops;
 use resizes::WaitingResize;
@@ -35,6 +37,7 @@ use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _};
 use shoal_plan::cluster::fencing::{self, PodPermission};
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::restore;
+use shoal_plan::pod::start_permission::StartWait;
 use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_store::watch::Batch;
 use shoal_store::{Change, ChangeKind};
@@ -56,6 +59,8 @@ pub struct Roster {
     unreadable: Unreadable,
     inventory: Option<Inventory>,
     swept: bool,
+    /// Whether the local store has passed a read barrier since this agent started.
+    is_confirmed: bool,
     /// A restore has postponed the removal of these pod uids. It may bring the pods back.
     spared: BTreeSet<String>,
     tasks: JoinSet<()>,
@@ -73,6 +78,8 @@ struct Entry {
     // How long its node may be declared dead before it is replaced; `None` where it may run twice.
     tolerated: Option<Duration>,
     fenced: PodPermission,
+    /// `None` once the pod may start.
+    start_wait: Option<StartWait>,
     // When its end was last put off.
     held: Option<Instant>,
     actor: Option<ActorRef<pod::PodMessage>>,
@@ -102,6 +109,7 @@ impl Roster {
             unreadable: Unreadable::default(),
             inventory: inventory.ok(),
             swept: false,
+            is_confirmed: false,
             spared: BTreeSet::new(),
             tasks: JoinSet::new(),
             _loops: loops,
@@ -140,7 +148,9 @@ impl Roster {
         if self.swept {
             self.refresh(None);
         }
-        self.inventory = None;
+        // A restore may bring these pods back before the first sweep.
+        let found = self.inventory.take().unwrap_or_default().sandboxes;
+        self.spared.extend(found.into_iter().filter(|uid| !present.contains(uid)));
         self.allocate();
         if !std::mem::replace(&mut self.swept, true) {
             self.sweep();
@@ -173,6 +183,7 @@ impl Roster {
             // Deleted, or declared dead while it lives: the node says what is true.
             if *key.name == *self.parts.node.name {
                 self.sync_node();
+                self.review_starts();
                 self.allocate();
             }
             return Ok(());
@@ -214,6 +225,7 @@ impl Roster {
                 let _ = actor.cast(pod::PodMessage::Changed(object));
             }
             self.judge();
+            self.review_start(&uid);
             return Ok(());
         }
         let entry = Entry {
@@ -222,6 +234,7 @@ impl Roster {
             object,
             gone: false,
             fenced: PodPermission::Run,
+            start_wait: Some(StartWait::Confirmation),
             held: None,
             actor: None,
             history: RestartBackoff::default(),
@@ -293,8 +306,11 @@ impl Roster {
                 &taken
             }
         };
+        let start_wait = self.initial_start_wait(uid, inventory);
         let Some(entry) = self.pods.get_mut(uid) else { return Ok(()) };
+        entry.start_wait = start_wait;
         let start = pod::Start {
+            start_wait,
             parts,
             pod: Arc::clone(&entry.object),
             found: inventory.of(uid),
@@ -365,6 +381,8 @@ impl Roster {
 
     /// Lists what is on the node, once every pod is known.
     pub fn sweep(&mut self) {
+        // The restore hold ends with a sweep.
+        self.review_starts();
         if !self.swept {
             return;
         }
@@ -382,9 +400,15 @@ impl Roster {
     pub fn present(&mut self, mut here: BTreeSet<String>) {
         here.retain(|uid| !self.pods.contains_key(uid) && !self.unreadable.may_be(uid));
         here.retain(|uid| !self.parts.static_pods.may_own(uid));
-        if self.parts.objects.get(&restore::mark_key()).is_some() {
+        if self.parts.objects.get(&restore::mark_key()).is_some() || self.parts.state_guard.held_until().is_some() {
             self.spared = here;
             return;
+        }
+        if !self.spared.is_disjoint(&here) {
+            // The watch may not have delivered all restored pods yet.
+            for pod in state_guard::own_pods(&self.own_pods).iter().filter(|pod| !self.over.contains(pod.uid())) {
+                here.remove(pod.uid());
+            }
         }
         self.tasks.spawn(orphans::remove(self.parts.orphan_services(), here, self.myself.clone()));
     }

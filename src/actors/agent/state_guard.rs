@@ -22,7 +22,8 @@ use mark::{Mark, MarkFile};
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, ObjectKey, Revision};
+use shoal_model::{CollectTree as _, ObjectKey, Revision, Timestamp};
+use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_store::{Change, ChangeKind, Record, Store};
 use shoal_world::disk::Disk;
 
@@ -34,6 +35,8 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(6);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a store without a mark must stand still before its pods are compared with the node's.
 const IDLE_BEFORE_COMPARING: Duration = Duration::from_secs(3);
+/// How long a node that has founded a cluster keeps the containers of its former store if no restore begins.
+pub(super) const RESTORE_HOLD: Duration = Duration::from_hours(1);
 
 /// The local store, as far as the guard needs it.
 #[async_trait]
@@ -101,15 +104,44 @@ impl StateGuard {
 
     /// Records that the node is about to act on `revision`. Writes only if the mark rises.
     pub(super) async fn advance(&self, revision: Revision) {
+        self.update(|mark| mark.revision = mark.revision.max(revision)).await;
+    }
+
+    /// Whether a read barrier succeeds within its timeout.
+    pub(super) async fn read_barrier(&self) -> bool {
+        timeout(BARRIER_TIMEOUT, self.store.read_barrier()).await == Ok(true)
+    }
+
+    /// Whether the cluster has confirmed the store since the machine booted, possibly to an earlier process.
+    pub(super) fn was_confirmed_in(&self, boot_id: &str) -> bool {
+        self.mark.lock().is_some_and(|mark| mark.confirmed_boot == digest(boot_id))
+    }
+
+    pub(super) async fn record_confirmation(&self, boot_id: &str) {
+        self.update(|mark| mark.confirmed_boot = digest(boot_id)).await;
+    }
+
+    /// The planned end of the restore hold. The hold lasts until this is set to `None`.
+    pub(super) fn held_until(&self) -> Option<Timestamp> {
+        self.mark.lock().and_then(|mark| mark.held_until)
+    }
+
+    pub(super) async fn set_held_until(&self, until: Option<Timestamp>) {
+        self.update(|mark| mark.held_until = until).await;
+    }
+
+    async fn update(&self, change: impl FnOnce(&mut Mark)) {
         let _turn = self.turn.lock().await;
-        let mark = *self.mark.lock();
-        if mark.is_none_or(|mark| mark.revision < revision) {
-            self.set(revision).await;
+        let before = *self.mark.lock();
+        let mut mark = before.unwrap_or_default();
+        change(&mut mark);
+        if before != Some(mark) {
+            self.set(mark).await;
         }
     }
 
-    async fn set(&self, revision: Revision) {
-        let mark = Mark { store: self.store.identity(), revision };
+    async fn set(&self, mark: Mark) {
+        let mark = Mark { store: self.store.identity(), ..mark };
         *self.mark.lock() = Some(mark);
         self.file.write(mark).await;
     }
@@ -128,13 +160,13 @@ impl StateGate {
         let _turn = guard.turn.lock().await;
         let (mut idle_at, mut idle_since, mut is_logged) = (guard.store.revision(), Instant::now(), false);
         while !guard.is_current() {
-            let is_confirmed = timeout(BARRIER_TIMEOUT, guard.store.read_barrier()).await == Ok(true);
+            let is_confirmed = guard.read_barrier().await;
             if idle_at != guard.store.revision() {
                 (idle_at, idle_since) = (guard.store.revision(), Instant::now());
             }
             let may_compare = guard.mark.lock().is_none() && idle_since.elapsed() >= IDLE_BEFORE_COMPARING;
             if is_confirmed || (may_compare && matches_node(&self.own_pods, &self.orphans).await) {
-                return guard.set(newest_own_revision(&self.own_pods)).await;
+                return self.accept_store().await;
             }
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
@@ -145,6 +177,44 @@ impl StateGate {
             sleep(RETRY_INTERVAL).await;
         }
     }
+
+    /// Whether the node keeps the containers of a lost store for a restore. Valid after [`Self::wait`].
+    pub fn is_held(&self) -> bool {
+        self.state_guard.held_until().is_some()
+    }
+
+    /// Waits until [`Self::is_held`] is false.
+    pub async fn wait_for_release(&self) {
+        while self.is_held() {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The uids of the sandboxes that no stored or static pod accounts for; `None` if either cannot be listed.
+    pub(super) async fn unclaimed_pods(&self) -> Option<Vec<String>> {
+        let mut uids = timeout(ANSWERS_WITHIN, self.orphans.runtime.sandboxes()).await.ok()?.ok()?;
+        let records = self.own_pods.objects.pods_near(&self.own_pods.node.name).ok()?;
+        let pods: Vec<_> = records.iter().filter_map(|record| self.own_pods.decode(record)).collect();
+        uids.retain(|uid| !is_static_uid(uid) && pods.iter().all(|pod| pod.uid() != uid.as_str()));
+        Some(uids)
+    }
+
+    /// Moves the mark to the present store, and begins the restore hold if that is a new cluster's.
+    async fn accept_store(&self) {
+        let (before, services) = (*self.state_guard.mark.lock(), &self.orphans.storage);
+        let mut mark = Mark { revision: newest_own_revision(&self.own_pods), ..before.unwrap_or_default() };
+        let is_founding = services.quorum.is_sole_voter() && services.objects.get(&node_key(&self.own_pods)).is_none();
+        // A runtime that does not respond may have containers if the node has run before.
+        if is_founding && self.unclaimed_pods().await.map_or(before.is_some(), |uids| !uids.is_empty()) {
+            mark.held_until = Some(services.clock.now() + RESTORE_HOLD);
+        }
+        self.state_guard.set(mark).await;
+    }
+}
+
+/// Reduces a boot ID, which is random, to one word of the mark.
+fn digest(boot_id: &str) -> u64 {
+    boot_id.bytes().fold(1_u64, |digest, byte| digest.wrapping_mul(257).wrapping_add(u64::from(byte)))
 }
 
 /// The last change of the Node or of one of its pods. The store's revision would be too high: a
@@ -175,11 +245,12 @@ async fn matches_node(parts: &OwnPods, host: &OrphanServices) -> bool {
     let pods = own_pods(parts);
     let stored: BTreeSet<&str> = pods.iter().map(|pod| pod.uid()).collect_tree();
     parts.objects.get(&node_key(parts)).is_some()
-        && present.iter().all(|uid| stored.contains(uid.as_str()) || shoal_plan::pod::static_pod::is_static_uid(uid))
+        && present.iter().all(|uid| stored.contains(uid.as_str()) || is_static_uid(uid))
         && pods.iter().all(|pod| pod.is_ended_pod() || present.contains(pod.uid()))
 }
 
-fn own_pods(parts: &OwnPods) -> Vec<Arc<Object>> {
+/// The pods of this node in the local store.
+pub(super) fn own_pods(parts: &OwnPods) -> Vec<Arc<Object>> {
     let records = parts.objects.pods_near(&parts.node.name);
     records.iter().flatten().filter_map(|record| parts.decode(record)).collect()
 }

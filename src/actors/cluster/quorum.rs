@@ -83,6 +83,9 @@ impl Quorum {
             alarms: self.store.alarms().into_iter().chain(self.clock_alarm()).collect(),
         };
         report.alarms.extend(self.guard.alarms(&self.store).into_iter().take(MAX_NAMED));
+        if shoal_plan::cluster::restore::is_awaited(&self.cache.snapshot()) {
+            report.alarms.push(shoal_plan::pod::start_permission::StartWait::Restore.message().to_owned());
+        }
         if self.store.lost().is_some() {
             report.forget_leader();
         }

@@ -18,6 +18,7 @@ use crate::supervisor::Child;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Revision;
+use shoal_plan::cluster::restore;
 use shoal_plan::net::policies::peers::PodDirectory;
 use shoal_plan::net::policies::{self, PolicyScope, PolicyTable};
 use shoal_plan::{Follows, Snapshot};
@@ -89,7 +90,8 @@ impl PolicyNetwork {
             let turn = self.applied.begin();
             policies.take();
             // An empty replica has no policies, which must not lift those of the previous node process.
-            if !policies.has_begun() || self.cache.snapshot().revision() == Revision(0) {
+            let is_empty = |snapshot: &Snapshot| snapshot.revision() == Revision(0) || restore::is_awaited(snapshot);
+            if !policies.has_begun() || is_empty(&self.cache.snapshot()) {
                 is_behind = true;
                 continue;
             }

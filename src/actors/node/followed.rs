@@ -5,6 +5,7 @@ use std::sync::Arc;
 use shoal_kube::resource::id;
 use shoal_plan::Follows;
 use shoal_plan::cluster::placement;
+use shoal_plan::cluster::restore::RestoreHold;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 
@@ -36,7 +37,15 @@ pub(super) fn child(cache: &Arc<ObjectCache>, store: &Store, agent: &AgentServic
         let (cache, store, gate) = (cache.clone(), store.clone(), gate.clone());
         async move {
             gate.wait().await;
-            Ok(cache.follow(&store).await?)
+            cache.set_input(RestoreHold(gate.is_held()), |_| Vec::new());
+            let release = async {
+                gate.wait_for_release().await;
+                cache.reached(store.revision()).await;
+                cache.set_input(RestoreHold(false), |_| Vec::new());
+                Ok(())
+            };
+            futures::future::try_join(cache.follow(&store), release).await?;
+            Ok(())
         }
     })
 }

@@ -14,6 +14,7 @@ pub mod scope;
 
 use serde_json::Value;
 
+use crate::snapshot::Input;
 use crate::{Selection, Snapshot};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
@@ -45,6 +46,17 @@ pub fn is_mark(key: &ObjectKey) -> bool {
 /// Whether a restore of the whole cluster is running or was interrupted, so that `snapshot` may hold only part of a backup.
 pub fn in_progress(snapshot: &Snapshot) -> bool {
     scope::RestoreScope::in_progress(snapshot) == Some(scope::RestoreScope::Cluster)
+}
+
+/// Whether this node keeps the containers of a lost store for a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RestoreHold(pub bool);
+
+impl Input for RestoreHold {}
+
+/// Whether `snapshot` lacks the objects of containers that this node keeps, so that no network table may be built from it.
+pub fn is_awaited(snapshot: &Snapshot) -> bool {
+    snapshot.input::<RestoreHold>().is_some_and(|hold| hold.0)
 }
 
 /// Whether a restore may touch an object. What the cluster is now stays as it is: its nodes and their replicas, who leads

@@ -13,6 +13,7 @@ use super::fenced::ContainerFence;
 use super::image_volumes::state::VolumeImage;
 use super::probe::{ProbeKind, ProbeTrack};
 use super::resize::state::ResizeState;
+use super::start_permission::StartWait;
 use super::volumes::VolumeView;
 use shoal_model::Timestamp;
 pub use shoal_node::pod::ProcessUser;
@@ -68,6 +69,8 @@ pub struct Observed {
     pub orphaned: bool,
     /// The pod object has been deleted by us.
     pub deleted: bool,
+    /// Why nothing of the pod may be set up yet.
+    pub start_wait: Option<StartWait>,
     /// What the node may do with its containers.
     pub fence: ContainerFence,
     /// The running containers that the fence is stopping.

@@ -10,6 +10,7 @@ use shoal_model::{ObjectKey, Revision, Timestamp};
 use shoal_plan::cluster::fencing::PodPermission;
 use shoal_plan::cluster::pressure::Candidate;
 use shoal_plan::pod::resize::allocation::PodAllocation;
+use shoal_plan::pod::start_permission::StartWait;
 use shoal_plan::pod::{ActionOutcome, PodAction, Terminated};
 use shoal_runtime::PodAddresses;
 
@@ -51,6 +52,8 @@ pub enum PodMessage {
     },
     /// What the node may do with the pod has changed.
     Fence(PodPermission),
+    /// The pod waits for something else now, or may start.
+    StartWait(Option<StartWait>),
     /// Asks how much of the node's disk the pod takes; unanswered where it cannot be measured, or is leaving already.
     Measure(RpcReplyPort<Candidate>),
     /// The pod has to leave the node, and why.

@@ -20,6 +20,7 @@ use shoal_plan::cluster::pressure::Candidate;
 use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::IncarnationPhase;
 use shoal_plan::pod::resize::allocation::PodAllocation;
+use shoal_plan::pod::start_permission::StartWait;
 use shoal_plan::pod::volumes::MountedVolume;
 use shoal_plan::pod::{self, ActionOutcome, Observed, PodAction, PodEvent, Terminated};
 use shoal_runtime::{ContainerId, PodAddresses};
@@ -41,6 +42,8 @@ pub struct Start {
     pub cause: u64,
     /// What the node may do with it.
     pub fence: PodPermission,
+    /// Why it may not start yet.
+    pub start_wait: Option<StartWait>,
     /// Reason and message where it does not fit on the node.
     pub rejected: Option<(String, String)>,
     /// Its resources if a resize is pending.
@@ -219,6 +222,14 @@ impl PodState {
         tracing::info!(pod = %self.object.key, ?verdict, "the permission of a fenced pod changed");
         self.observed.fence(verdict, self.parts.clock.now());
         self.tell_fenced();
+    }
+
+    /// Holds the pod back, or releases it. The reason is also logged, because a node without contact writes no status.
+    pub fn set_start_wait(&mut self, wait: Option<StartWait>) {
+        if let Some(wait) = wait.filter(|_| !self.object.is_terminating()) {
+            tracing::info!(pod = %self.object.key, reason = wait.reason(), "delaying a pod: {}", wait.message());
+        }
+        self.observed.start_wait = wait;
     }
 
     fn tell_fenced(&mut self) {

@@ -12,7 +12,7 @@ use crate::agent::message::Message;
 use crate::agent::node::{self, RuntimeHealth};
 use crate::agent::services::AgentServices;
 use crate::agent::state_guard::StateGate;
-use crate::agent::{csi, devices, dra, follow, mounter, pressure, provisioner, shutdown};
+use crate::agent::{csi, devices, dra, follow, mounter, pressure, provisioner, shutdown, start_permission};
 use shoal_model::Backoff;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_runtime::PodNetwork;
@@ -39,6 +39,7 @@ impl Loops {
         let mut loops =
             Self { tasks: parts.tasks.clone(), gate: parts.state_gate(), agent: agent.clone(), handles: Vec::new() };
         loops.spawn("agent/pod-watch", parts.state_gate(), follow::run);
+        loops.spawn_guarded("agent/start-permission", parts.state_gate(), start_permission::run);
         loops.spawn("agent/static-pods", parts.static_pods.clone(), follow::static_pods);
         loops.spawn_guarded("agent/mirror-pods", parts.static_pod_services(), |own, _| {
             crate::agent::static_pods::mirrors::run(own)

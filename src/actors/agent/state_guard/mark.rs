@@ -7,18 +7,23 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use shoal_model::Revision;
+use shoal_model::{Revision, Timestamp};
 use shoal_world::disk::Disk;
 use shoal_world::task::spawn_blocking;
 
-/// The size of the file: the store's identity, the revision and a check word.
-const FILE_BYTES: usize = 24;
+/// The size of the file: the store's identity, the revision and a check word, then the confirmed boot and the end of
+/// the restore hold. Release 0.2.0 reads and writes only the first three words; a missing word counts as zero.
+const FILE_BYTES: usize = 40;
 
 /// A revision of one store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Mark {
     pub store: u64,
     pub revision: Revision,
+    /// A digest of the last boot ID under which the cluster confirmed the store.
+    pub confirmed_boot: u64,
+    /// The end of the restore hold.
+    pub held_until: Option<Timestamp>,
 }
 
 #[derive(Clone)]
@@ -32,8 +37,13 @@ impl MarkFile {
     pub(super) fn read(&self) -> Option<Mark> {
         let mut bytes = [0; FILE_BYTES];
         self.disk.open(&self.path, false).and_then(|file| file.read_at(0, &mut bytes)).ok()?;
-        let (&[store, revision, _], _) = bytes.as_chunks::<8>() else { return None };
-        let mark = Mark { store: u64::from_le_bytes(store), revision: Revision(u64::from_le_bytes(revision)) };
+        let (&[store, revision, _, boot, held_until], _) = bytes.as_chunks::<8>() else { return None };
+        let mark = Mark {
+            store: u64::from_le_bytes(store),
+            revision: Revision(u64::from_le_bytes(revision)),
+            confirmed_boot: u64::from_le_bytes(boot),
+            held_until: Some(Timestamp(i64::from_le_bytes(held_until))).filter(|time| time.0 != 0),
+        };
         (mark.encode() == bytes).then_some(mark)
     }
 
@@ -58,6 +68,8 @@ impl MarkFile {
 impl Mark {
     fn encode(self) -> Vec<u8> {
         let check = !(self.store.rotate_left(17) ^ self.revision.0);
-        [self.store, self.revision.0, check].into_iter().flat_map(u64::to_le_bytes).collect()
+        let held_until = self.held_until.unwrap_or_default().0.cast_unsigned();
+        let words = [self.store, self.revision.0, check, self.confirmed_boot, held_until];
+        words.into_iter().flat_map(u64::to_le_bytes).collect()
     }
 }

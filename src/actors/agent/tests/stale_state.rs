@@ -1,5 +1,7 @@
 //! The agent on a store that is empty, outdated or replaced, and after panics of its tasks.
 
+mod starts;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

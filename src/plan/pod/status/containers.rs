@@ -88,6 +88,11 @@ fn states<'a>(
     observed: &Observed,
     now: Timestamp,
 ) -> (ContainerState, Option<&'a Terminated>) {
+    if let Some(wait) = observed.start_wait.filter(|_| observed.ending_since.is_none())
+        && (view.exited().is_none() || containers::wanted(pod, slot, view) != StartDecision::No)
+    {
+        return (waiting(wait.reason(), wait.message().to_owned()), view.exited().or(view.last.as_ref()));
+    }
     match view.current.as_ref().map(|current| &current.phase) {
         None => (waiting_first(pod, slot, view), view.last.as_ref()),
         Some(IncarnationPhase::Created) => (waiting_to_start(pod), view.last.as_ref()),

@@ -1,0 +1,100 @@
+//! Decides whether a node may start a pod that does not run on it yet.
+//!
+//! A node keeps running containers on the strength of its local store. After a boot that store can be of any age, and
+//! the cluster may have replaced a pod in the meantime. A pod that must not run twice therefore needs a confirmation.
+
+use k8s_openapi::api::core::v1::{Node, Pod, Volume};
+
+use super::claims;
+use super::static_pod::is_static_uid;
+use crate::cluster::fencing::{self, toleration};
+use crate::owner;
+use crate::storage::local::PROVISIONER;
+use crate::storage::node_volume::{HOST_PATH, STATIC_LOCAL};
+use shoal_kube::object::Object;
+use shoal_kube::resource::id;
+use shoal_model::ObjectKey;
+
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// The controllers whose pods are interchangeable, so that a surplus pod does no harm.
+const STATELESS_CONTROLLERS: [&str; 3] = ["ReplicaSet", "ReplicationController", "DaemonSet"];
+
+/// Why a node neither starts a pod nor mounts its volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StartWait {
+    /// The cluster has not confirmed that the pod still belongs to this node.
+    Confirmation,
+    /// The taint tells the cluster that the machine is off, so the pod can be replaced at any moment.
+    OutOfService,
+    /// The node keeps the containers of a lost store, which may use the same data.
+    Restore,
+}
+
+impl StartWait {
+    /// The reason in the status of a waiting container.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Confirmation => "AwaitingConfirmation",
+            Self::OutOfService => "NodeOutOfService",
+            Self::Restore => "AwaitingRestore",
+        }
+    }
+
+    /// The message beside [`Self::reason`].
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::Confirmation => {
+                "the pod must not run twice, and the cluster has not yet confirmed that it still belongs to this node"
+            }
+            Self::OutOfService => {
+                "the pod must not run twice, and its node has the taint node.kubernetes.io/out-of-service"
+            }
+            Self::Restore => {
+                "the node keeps the containers of its former store for up to an hour and starts no other pod; run \
+                 `shoal restore FILE`, or discard them and their emptyDir volumes with `sudo shoal down` and start \
+                 the node again"
+            }
+        }
+    }
+}
+
+/// Whether a second copy of `pod` could do harm. A claim that `get` cannot resolve counts as shared storage.
+pub fn must_not_run_twice(pod: &Object, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> bool {
+    if is_static_uid(pod.uid()) {
+        return false;
+    }
+    let is_local = |volume: &Volume| {
+        claims::source(pod, volume, get).is_ok_and(|source| {
+            source.is_none_or(|source| [PROVISIONER, STATIC_LOCAL, HOST_PATH].contains(&source.driver.as_str()))
+        })
+    };
+    let has_only_local_volumes = |pod: &Pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().all(is_local);
+    fencing::is_at_most_one(pod)
+        || owner::controller(pod).is_some_and(|owner| !STATELESS_CONTROLLERS.contains(&owner.kind.as_str()))
+        || !pod.view::<Pod>().is_ok_and(|pod| has_only_local_volumes(&pod))
+}
+
+/// What the start of `pod` waits for. `get` reads the local store, which `is_confirmed` after a read barrier. `pod`
+/// comes from a watch, and may be older than the store.
+pub fn start_wait(pod: &Object, is_confirmed: bool, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> Option<StartWait> {
+    if !must_not_run_twice(pod, get) {
+        return None;
+    }
+    let is_wanted = |stored: Object| {
+        (stored.uid(), stored.pod_node(), stored.meta.generation) == (pod.uid(), pod.pod_node(), pod.meta.generation)
+            && !stored.is_terminating()
+            && !stored.is_ended_pod()
+    };
+    let node = get(&ObjectKey::new(id::NODES, "", pod.pod_node().unwrap_or_default()));
+    match node.filter(|_| is_confirmed && get(&pod.key).is_some_and(is_wanted)) {
+        Some(node) => is_out_of_service(&node, pod).then_some(StartWait::OutOfService),
+        None => Some(StartWait::Confirmation),
+    }
+}
+
+/// A pod that tolerates the taint without a time limit is not evicted by it.
+fn is_out_of_service(node: &Object, object: &Object) -> bool {
+    let (Ok(node), Ok(pod)) = (node.view::<Node>(), object.view::<Pod>()) else { return false };
+    let mut taints = node.spec.iter().flat_map(|spec| &spec.taints).flatten();
+    taints.any(|taint| taint.key == OUT_OF_SERVICE && toleration::patience(object, &pod, taint).is_some())
+}
