@@ -32,6 +32,8 @@ mod cluster {
     pub mod volume_drivers;
 }
 
+#[cfg(test)]
+mod disks;
 mod edge_process;
 mod margin;
 mod mesh;

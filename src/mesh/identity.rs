@@ -19,6 +19,7 @@ mod lifetime;
 mod live;
 mod pinned;
 mod renewal;
+mod repair;
 mod request;
 mod revocation;
 mod serving;
@@ -51,6 +52,7 @@ pub use lifetime::{Lifetimes, renewal_due};
 pub use live::{LiveIdentity, PeerName, PeerRejection, provider};
 pub use pinned::{PinError, pinned_client_config};
 pub use renewal::{OwnAuthority, Renewal, Signer};
+pub use repair::{REPLACE_CA, has_lost_ca_key, repair};
 pub use request::{request, request_as, request_for, request_in_groups, requested_key};
 pub use revocation::{PAGE, RevocationError, Revocations};
 pub use serving::{KubeletCertificate, KubeletNames};
@@ -111,9 +113,9 @@ pub enum Error {
         /// The user of this process.
         user: u32,
     },
-    /// The authority cannot be used. It is never made anew by itself, because every client trusts it by its content.
-    #[error("the cluster CA {} is corrupt: {reason}; restore it from a backup, or remove {} to generate new keys (every \
-         client then needs the new admin.kubeconfig)", path.display(), directory.display())]
+    /// The CA has expired, or is damaged on a node that is no member yet. [`repair`] handles a member's damaged CA.
+    #[error("the cluster CA {} cannot be used: {reason}; check the clock. To create or join a cluster with new keys, run \
+         `shoal down --reset`, which keeps the local volumes and sets the store and {} aside", path.display(), directory.display())]
     Authority {
         /// The file.
         path: PathBuf,
@@ -123,7 +125,8 @@ pub enum Error {
         reason: String,
     },
     /// What a joined node got from its cluster cannot be used; only joining again helps.
-    #[error("{} cannot be used: {reason}; remove {} and join again with a new token", path.display(), directory.display())]
+    #[error("{} cannot be used: {reason}; run `shoal down --reset`, which keeps the local volumes and sets the store \
+         and {} aside, and join again with a new token", path.display(), directory.display())]
     Joined {
         /// The file.
         path: PathBuf,
@@ -133,7 +136,8 @@ pub enum Error {
         reason: String,
     },
     /// The directory holds an identity of the other kind: it was founded where it should join, or the reverse.
-    #[error("{} holds the identity of a node that {there}; remove it to reuse the directory", directory.display())]
+    #[error("{} holds the identity of a node that {there}; to reuse the directory, run `shoal down --reset`, which \
+         keeps the local volumes and sets the store and the keys aside", directory.display())]
     Taken {
         /// The directory.
         directory: PathBuf,

@@ -32,6 +32,7 @@ mod program;
 mod read_file;
 mod record;
 mod secret_files;
+mod space;
 mod sub_path;
 
 use std::collections::BTreeMap;
@@ -156,6 +157,11 @@ pub trait Volumes: Send + Sync + 'static {
 
     /// The disk that volumes are on.
     async fn disk(&self) -> Result<DiskSpace, Error>;
+
+    /// The disk of the runtime's directory, which can be a separate one.
+    async fn image_disk(&self) -> Result<DiskSpace, Error> {
+        self.disk().await
+    }
 
     /// Pod uids that have something here.
     async fn present(&self) -> Result<Vec<String>, Error>;

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use crate::disks::SeparateDisks;
 use crate::edge_process as edge;
 use crate::runtime_contract::image;
 use crate::wait;
@@ -20,6 +21,7 @@ static NEXT: AtomicU16 = AtomicU16::new(0);
 
 /// A running node.
 pub struct Node {
+    disks: Option<SeparateDisks>,
     /// Its data directory, removed at the end.
     pub data: tempfile::TempDir,
     /// Port of its API.
@@ -46,8 +48,9 @@ impl Node {
         // A node names its cgroup after its bridge, and all tests share the cgroups.
         let bridge = format!("sht{:x}n{nth:x}", std::process::id());
         let (port, kubelet_port) = (next_port(), next_port());
-        let mut node =
-            Self { data, port, kubelet_port, runtime: runtime.into(), bridge, environment: Vec::new(), process: None };
+        let (runtime, environment) = (runtime.into(), Vec::new());
+        let mut node = Self { disks: None, data, port, kubelet_port, runtime, bridge, environment, process: None };
+        node.disks = SeparateDisks::if_requested(&node.data.path().join("node"));
         node.configure(settings, nth);
         node.launch();
         node
@@ -67,7 +70,7 @@ impl Node {
         let data = tempfile::tempdir().expect("a temporary directory");
         let (runtime, bridge) = (runtime.into(), String::new());
         let (port, kubelet_port) = (next_port(), next_port());
-        let node = Self { data, port, kubelet_port, runtime, bridge, environment: Vec::new(), process: None };
+        let node = Self { disks: None, data, port, kubelet_port, runtime, bridge, environment: Vec::new(), process: None };
         let range = format!("[network]\npod_cidr = \"10.{}.{}.0/24\"\n", 200 + nth / 200, nth % 200);
         fs::write(node.config(), range).expect("the test's settings");
         node
@@ -266,6 +269,7 @@ impl Drop for Node {
         let mut down = Command::new(SHOAL);
         down.arg("down").arg("--data").arg(self.data.path().join("node")).arg("--config").arg(self.config());
         let output = down.output().expect("shoal down runs");
+        drop(self.disks.take());
         if let (Err(error), false) = (outcome(&output), std::thread::panicking()) {
             panic!("shoal down: {error}");
         }

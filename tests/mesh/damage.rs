@@ -1,6 +1,9 @@
 //! Files of a store that were changed on disk while their node was off: a voter begins anew with what the others have; who
 //! is alone refuses to start, and changes nothing.
 
+#[cfg(test)]
+mod files;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -17,6 +20,7 @@ const ENDS: Duration = Duration::from_mins(1);
 
 #[test]
 fn a_damaged_voter_begins_anew_under_load_and_nothing_acknowledged_is_lost() {
+    crate::disks::use_separate();
     let segment = Segment::new();
     let mut machines = ["a", "b", "c"].map(|name| Machine::tuned(&segment, name, "hollow", SETTINGS));
     let [a, b, c] = machines.each_mut();

@@ -57,7 +57,7 @@ fn a_name_that_is_joined_anew_ends_what_was_kept_under_it() {
     b.copy_data(&copy);
     b.kill_9();
     wait_until("b is known to be dead", LEAVES, || a.sees(&[("a", "alive"), ("b", "dead")]));
-    std::fs::remove_dir_all(&b.data).expect("the disk is lost");
+    crate::disks::wipe(&b.data);
     let refused = b.refused(&["--join", &a.at(), "--token", &token], LEAVES);
     assert!(refused.contains("remove it first"), "a token alone does not give a dead node's name: {refused}");
     a.shoal(&["leave", "b"]);

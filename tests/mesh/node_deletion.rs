@@ -61,7 +61,7 @@ fn node_deletion_removes_a_dead_voter_unless_it_has_local_volumes() {
     worker.kill_9();
     wait_until("gossip finds it dead", PATIENCE, || same(api.members()?.get("w").map(String::as_str), Some("dead")));
     delete_once_declared(api, "node/w");
-    std::fs::remove_dir_all(&worker.data).unwrap();
+    crate::disks::wipe(&worker.data);
     worker.join(api, &api.token(&[]));
     worker.wait_ready();
     assert!(is_revoked(api, "w"));

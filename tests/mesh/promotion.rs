@@ -8,6 +8,7 @@ const RESTARTED: &str = "starting again";
 
 #[test]
 fn a_promoted_worker_starts_pods_during_the_transfer_and_restarts_only_after_it() {
+    crate::disks::use_separate();
     let segment = Segment::new();
     let voter = Machine::found(&segment, "a", "hollow");
     let worker = Machine::worker(&segment, "w", "hollow", &voter);

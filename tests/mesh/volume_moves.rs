@@ -89,6 +89,7 @@ impl Database<'_> {
 
 #[test]
 fn volume_moves_with_its_pod_and_survives_failures() {
+    crate::disks::use_separate();
     let segment = Segment::new();
     let a = Machine::found(&segment, "a", "embedded");
     a.apply(DATABASE);

@@ -168,7 +168,11 @@ async fn used_images(parts: &ImageServices) -> Result<BTreeSet<String>, Error> {
 
 /// Fails if writing `bytes` would put the node under disk pressure, which evicts pods.
 async fn check_free_space(parts: &ImageServices, bytes: u64) -> Result<(), String> {
-    let Ok(disk) = parts.volumes.disk().await else { return Ok(()) };
+    let disks = [parts.volumes.disk().await, parts.volumes.image_disk().await];
+    disks.into_iter().flatten().try_for_each(|disk| check_disk(parts, disk, bytes))
+}
+
+fn check_disk(parts: &ImageServices, disk: DiskSpace, bytes: u64) -> Result<(), String> {
     let after = DiskSpace { free_bytes: disk.free_bytes.saturating_sub(bytes), ..disk };
     let percent = parts.node.reserves.least_free_disk;
     if after.lacks(percent).is_none() && (disk.bytes == 0 || after.free_bytes > 0) {

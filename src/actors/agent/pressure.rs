@@ -115,7 +115,8 @@ async fn release_trash(parts: &PressureServices) -> bool {
 }
 
 async fn disk_lacks(parts: &PressureServices, percent: u64) -> bool {
-    parts.volumes.disk().await.is_ok_and(|disk| disk.lacks(percent).is_some())
+    let disks = [parts.volumes.disk().await, parts.volumes.image_disk().await];
+    disks.iter().flatten().any(|disk| disk.lacks(percent).is_some())
 }
 
 async fn look(parts: &PressureServices) -> Lacks {

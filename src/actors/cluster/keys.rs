@@ -1,6 +1,8 @@
 //! The authority's key among those who may lead: whoever leads gives it to a node before that votes, and again whenever
 //! it changes. It travels over the mesh only, and lies in private files only.
 
+pub mod repair;
+
 use std::sync::Arc;
 use std::time::Duration;
 

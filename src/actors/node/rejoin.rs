@@ -5,13 +5,17 @@
 //! Each step can be repeated: the reason is noted first, then the number, and the old store goes last. A promoted worker has
 //! filled its new store beforehand, in a staging directory; see `boot::renumber`.
 
+mod directories;
+
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use self::directories::STORE;
+pub use self::directories::{put_aside, remove_staged, staged};
 use super::remembered::{self, Remembered};
 use crate::cluster::authority_client::{AuthorityCalls, AuthorityRequest, AuthorityResponse};
 use shoal_mesh::address::{Address, CallError};
@@ -28,12 +32,8 @@ pub const NOTE: &str = "rejoin";
 const JUMPED: &str = "overtaken";
 /// Least time between two of those.
 const JUMP_EVERY: Duration = Duration::from_hours(1);
-/// The store's directory in the data directory.
-const STORE: &str = "store";
-/// What a store that was put aside is called, with a time behind it; one is kept.
-const ASIDE: &str = "store.removed-";
-/// The prefix of the directory in which a promoted worker fills its replica; the Raft node ID follows.
-const STAGED: &str = "store.next-";
+/// The default of `store.key_file`.
+const KEY_FILE: &str = "pki/store.keys";
 /// The end of a note whose replica was removed from the cluster. Every other note reports damage.
 pub const REMOVED: &str = "knows a cluster that has gone on without it";
 /// Bound on finding somebody who gives a number.
@@ -76,8 +76,8 @@ pub fn note(data: &Path, reason: &str) -> Result<(), shoal_mesh::identity::Error
 /// # Errors
 /// As the file system says.
 pub fn reason(data: &Path, remembered: &Remembered) -> io::Result<Option<String>> {
-    match std::fs::read_to_string(data.join(NOTE)) {
-        Ok(reason) => return Ok(Some(reason)),
+    match std::fs::read(data.join(NOTE)) {
+        Ok(reason) => return Ok(Some(String::from_utf8_lossy(&reason).into_owned())),
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Err(_) => {}
     }
@@ -146,19 +146,6 @@ pub fn remove_note(data: &Path) -> io::Result<()> {
     }
 }
 
-/// The directory in which a promoted worker fills the replica `raft_id`.
-pub fn staged(data: &Path, raft_id: u64) -> PathBuf {
-    data.join(format!("{STAGED}{raft_id}"))
-}
-
-/// Removes replicas whose transfer was not completed.
-///
-/// # Errors
-/// If the file system refuses.
-pub fn remove_staged(data: &Path) -> io::Result<()> {
-    with_prefix(data, STAGED)?.into_iter().try_for_each(std::fs::remove_dir_all)
-}
-
 /// Puts the store of a former Raft node ID aside, and the staged replica of the present ID in its place.
 ///
 /// # Errors
@@ -167,11 +154,7 @@ pub fn finish(data: &Path, remembered: &mut Remembered, now: Timestamp) -> Resul
     if remembered.former.is_some() {
         retire_store(data, remembered, now)?;
     }
-    let (staged, store) = (staged(data, remembered.raft_id), data.join(STORE));
-    if staged.try_exists()? && !store.try_exists()? {
-        std::fs::rename(staged, store)?;
-        std::fs::File::open(data)?.sync_all()?;
-    }
+    directories::install_staged(data, remembered.raft_id)?;
     Ok(remove_staged(data)?)
 }
 
@@ -179,7 +162,7 @@ fn retire_store(data: &Path, remembered: &mut Remembered, now: Timestamp) -> Res
     put_aside(data, now)?;
     // A worker keeps nothing of a replica, and nobody needs a worker's copy.
     if remembered.raft_id == store::WORKER || remembered.former == Some(store::WORKER) {
-        aside(data)?.into_iter().try_for_each(std::fs::remove_dir_all)?;
+        directories::remove_aside(data)?;
     }
     remove_note(data)?;
     (remembered.former, remembered.store) = (None, None);
@@ -276,35 +259,23 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Renames the store; one that was put aside before goes.
-fn put_aside(data: &Path, now: Timestamp) -> io::Result<()> {
-    let store = data.join(STORE);
-    if !store.try_exists()? {
-        return Ok(());
+/// Whether the store failed to open because its default key file is damaged or missing. A key file elsewhere does not count:
+/// its device may not be mounted, or the setting may name the wrong file.
+pub fn is_key_lost(data: &Path, error: &store::Error) -> bool {
+    let path = data.join(KEY_FILE);
+    !path.is_symlink() && matches!(error, store::Error::Foreign(text) if text.starts_with(&format!("{}:", path.display())))
+}
+
+/// Sets the key file aside if it caused `error`. Its store must have been set aside before.
+///
+/// # Errors
+/// If the file system refuses.
+pub fn put_lost_key_aside(data: &Path, error: &store::Error) -> io::Result<()> {
+    let path = data.join(KEY_FILE);
+    if is_key_lost(data, error) && path.try_exists()? {
+        std::fs::rename(&path, path.with_file_name("store-damaged.keys"))?;
     }
-    for old in aside(data)? {
-        std::fs::remove_dir_all(old)?;
-    }
-    let to = data.join(format!("{ASIDE}{}", now.rfc3339().replace(':', "")));
-    std::fs::rename(&store, &to)?;
-    std::fs::File::open(data)?.sync_all()?;
-    tracing::warn!(kept_in = %to.display(), "moved the old store aside; rebuilding this node's replica");
     Ok(())
-}
-
-fn aside(data: &Path) -> io::Result<Vec<PathBuf>> {
-    with_prefix(data, ASIDE)
-}
-
-fn with_prefix(data: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(data)? {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(prefix) {
-            found.push(entry.path());
-        }
-    }
-    Ok(found)
 }
 
 /// Whether a store's failure is one that a new copy from the others mends.
@@ -315,6 +286,7 @@ pub fn mends(error: &store::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::path::PathBuf;
 
     use super::*;
     use crate::node::remembered::ClusterFacts;
@@ -360,10 +332,10 @@ mod tests {
         let store = || std::fs::read_to_string(data.path().join("store/replica")).unwrap();
         let mut worker = Remembered { raft_id: store::WORKER, founder: false, ..founder(true) };
         fill(data.path().join(STORE), "copy");
-        fill(staged(data.path(), 8), "interrupted");
+        fill(staged(data.path(), 8).unwrap(), "interrupted");
         finish(data.path(), &mut worker, Timestamp(1)).unwrap();
-        assert_eq!((store().as_str(), staged(data.path(), 8).exists()), ("copy", false));
-        fill(staged(data.path(), 9), "replica");
+        assert_eq!((store().as_str(), staged(data.path(), 8).unwrap().exists()), ("copy", false));
+        fill(staged(data.path(), 9).unwrap(), "replica");
         take_id(data.path(), &mut worker, 9).unwrap();
         for _ in 0..2 {
             finish(data.path(), &mut Remembered::load(data.path()).unwrap().unwrap(), Timestamp(2)).unwrap();
@@ -393,7 +365,8 @@ mod tests {
             assert_eq!(reason(data.path(), &Remembered { founder: false, ..remembered.clone() }).unwrap(), None);
             finish(data.path(), &mut remembered, Timestamp(round)).unwrap();
         }
-        let kept = aside(data.path()).unwrap();
+        let entries = std::fs::read_dir(data.path()).unwrap().map(|entry| entry.unwrap().path());
+        let kept: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
         assert_eq!(kept.len(), 1);
         assert_eq!(std::fs::read_to_string(kept[0].join("replica")).unwrap(), "2");
         assert!(!data.path().join("store").exists());

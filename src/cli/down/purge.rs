@@ -36,6 +36,7 @@ const OWN_ENTRIES: &[&str] = &[
     "member.json",
     "mounted",
     "nodes",
+    "out.json",
     "overtaken",
     "peer-pods",
     "pki",

@@ -160,14 +160,14 @@ fn check_existing_node(
     {
         return Err(Failure::new(format!(
             "{data} belongs to node {name}, and a node cannot be renamed to {}; pass `-- --name {name}`, or remove the \
-             node with `shoal leave` and `shoal down --purge` first",
+             node with `shoal leave` and `shoal down --reset` first, which keeps the local volumes",
             node.name
         )));
     }
     if is_token_new && joining::is_member(&node.data) {
         eprintln!(
             "warning: the node in {data} already belongs to a cluster and ignores the token; to join another cluster, \
-             delete its data with `shoal down --purge` first"
+             first run `shoal down --reset`, which keeps the local volumes and sets the store aside"
         );
     }
     let installed = UpRequest::parse(&unit.map(unit_file::up_flags).unwrap_or_default(), Path::new("/"));

@@ -22,8 +22,9 @@ pub fn private_dir(dir: &Path) -> Result<(), Error> {
 
 /// The text of a private file; `None` where there is none.
 pub fn read(path: &Path) -> Result<Option<String>, Error> {
-    match fs::read_to_string(path) {
-        Ok(text) => check(path, FILE_MODE).map(|()| Some(text)),
+    match fs::read(path) {
+        // Invalid UTF-8 is damage, which the caller's parser reports.
+        Ok(bytes) => check(path, FILE_MODE).map(|()| Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed("read", path)(error)),
     }

@@ -4,6 +4,7 @@
 //! disk full. Once it is used up, one of the log's reserve segments is deleted to refill it.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use shoal_world::disk::Disk as _;
@@ -60,6 +61,10 @@ fn fill(data: &Path) {
 }
 
 fn log_segment(data: &Path) -> Option<PathBuf> {
+    // A segment on another disk would free no space here.
+    if fs::metadata(data).ok()?.dev() != fs::metadata(data.join("store")).ok()?.dev() {
+        return None;
+    }
     let is_reserve =
         |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(LOG_RESERVE));
     RealDisk.list(&data.join("store")).ok()?.into_iter().rfind(is_reserve)

@@ -9,6 +9,8 @@ use shoal_model::{NodeId, Timestamp};
 pub const AUTHORITIES: &str = "authorities.crt";
 pub const NODE: &str = "node.pem";
 pub const API: &str = "api.pem";
+pub const DAMAGED_KEY: &str = "ca-damaged.key";
+pub const DAMAGED_CERTIFICATE: &str = "ca-damaged.crt";
 const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
 
 pub fn has_authority(dir: &Path) -> bool {

@@ -147,12 +147,15 @@ pub enum JoinRefusal {
     Token(TokenFault),
     /// A node of that name is a member already.
     #[error(
-        "a node named {0} is already a member; remove it first (`shoal leave {0}` on another node), or choose \
-         another name"
+        "a node named {0} is already a member; remove it first (`shoal leave {0}` on another node), which deletes \
+         its pods, or choose another name"
     )]
     NameTaken(NodeId),
     /// It asks for the certificate of a member, and is not known to be that one.
-    #[error("the cluster has no node {0} with this node's key: remove its data directory, and join with a token")]
+    #[error(
+        "the cluster has no node {0} with this node's key: run `shoal down --reset`, which keeps the local volumes, and \
+         join with a token"
+    )]
     NotAMember(NodeId),
     /// The two releases do not understand each other.
     #[error(

@@ -27,7 +27,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use nix::mount::{MsFlags, mount};
 use nix::sys::stat::{Mode, SFlag, major, minor, mknod};
-use nix::sys::statvfs::statvfs;
 use parking_lot::Mutex;
 
 use super::host::{HostPathDriver, StaticLocalDriver, check_host};
@@ -276,16 +275,11 @@ impl Volumes for DiskVolumes {
     }
 
     async fn disk(&self) -> Result<DiskSpace, Error> {
-        // Its directory may not be made yet.
-        let at = self.root.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
-        let found = statvfs(at).map_err(|error| Error::System(format!("cannot measure the disk usage: {error}")))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-        Ok(DiskSpace {
-            bytes: bytes(found.blocks()),
-            free_bytes: bytes(found.blocks_available()),
-            files: found.files(),
-            free_files: found.files_available(),
-        })
+        super::space::measure(&self.root)
+    }
+
+    async fn image_disk(&self) -> Result<DiskSpace, Error> {
+        super::space::measure(&self.root.with_file_name("runtime"))
     }
 
     async fn present(&self) -> Result<Vec<String>, Error> {

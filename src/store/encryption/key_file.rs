@@ -27,8 +27,8 @@ pub fn open(path: &Path, dir: &Path, used: bool, world: &World) -> Result<Keyrin
     if had_keys && file_len(disk, path)?.unwrap_or(0) == 0 {
         return Err(Error::Foreign(format!(
             "{path}: the key file (store.key_file) is missing or empty, but the store in {dir} is encrypted. Nothing was \
-             changed. Mount the device that holds the file, or restore the file. If the keys are lost, remove {dir}; the node \
-             then copies the store from the other voters",
+             changed. Mount the device that holds the file, or restore the file. If the keys are lost, so are the Secrets \
+             in this store: run `shoal down --reset`, which keeps the local volumes, and then join again or restore a backup",
             path = path.display(),
             dir = dir.display()
         )));

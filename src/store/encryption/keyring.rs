@@ -55,8 +55,9 @@ impl Keyring {
             }
             None if !bytes.is_empty() => {
                 return Err(Error::Foreign(format!(
-                    "{}: not a valid store key file (store.key_file). Nothing was changed. Restore the key file, or \
-                     remove it and the store directory so that this node copies the store from the other nodes",
+                    "{}: not a valid store key file (store.key_file). Nothing was changed. Restore the key file. If \
+                     the keys are lost, so are the Secrets in this store: rename the file, run `shoal down --reset`, which \
+                     keeps the local volumes, and then join again or restore a backup",
                     path.display()
                 )));
             }

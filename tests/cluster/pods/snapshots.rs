@@ -58,6 +58,7 @@ fn copy_a_busy_volume(node: &Node, class: &str) {
 
 #[test]
 fn snapshot_and_clone_of_a_busy_directory_are_consistent() {
+    crate::disks::use_separate();
     let node = node_on(None);
     copy_a_busy_volume(&node, "local");
     assert!(!node.shoal(&["volume", "enable-snapshots"]).contains("created"));

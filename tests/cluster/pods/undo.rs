@@ -25,6 +25,7 @@ fn starts(node: &Node) -> String {
 
 #[test]
 fn undo_restores_a_namespace_and_a_claim_with_their_data() {
+    crate::disks::use_separate();
     let node = node_on(None);
     let container = shell(
         "echo >>/data/starts; wc -l </data/starts; exec sleep 3600",

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::process::{bounded, ip, nft, pin, within};
 use super::segment::{Place, Segment};
 use super::{PATIENCE, same, wait_until};
+use crate::disks::SeparateDisks;
 use crate::edge_process as edge;
 
 /// The binary under test.
@@ -39,6 +40,7 @@ pub struct Machine {
     /// The admin's credentials that its programs use.
     pub kubeconfig: PathBuf,
     process: Option<Child>,
+    _disks: Option<SeparateDisks>,
 }
 
 impl Machine {
@@ -58,8 +60,16 @@ impl Machine {
         let settings =
             format!("runtime = \"{runtime}\"\n[control]\n{control}\n[network]\nbridge = \"{}\"\n", place.unique);
         fs::write(place.dir.join("test.toml"), settings).expect("the test's settings");
-        let machine =
-            Self { name: name.into(), ip: place.ip, data, place, kubeconfig, release: BTreeMap::new(), process: None };
+        let machine = Self {
+            _disks: SeparateDisks::if_requested(&data),
+            name: name.into(),
+            ip: place.ip,
+            data,
+            place,
+            kubeconfig,
+            release: BTreeMap::new(),
+            process: None,
+        };
         machine.take_address();
         machine
     }

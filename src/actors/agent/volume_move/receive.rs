@@ -133,7 +133,7 @@ impl Receiver {
         let (local, volume) = (&self.mover.local, &state.volume);
         if self.mover.has_data(volume).await? {
             let path = local.path(volume)?;
-            return Err(Error::Config(format!("{} holds an older copy; move it away or delete it", path.display())));
+            return Err(Error::Config(format!("{} holds an older copy; move it out of the way", path.display())));
         }
         let (disk, needed_bytes) = (local.clone(), self.offer.needed_bytes);
         blocking(move || disk.check_space(needed_bytes)).await?;

@@ -89,6 +89,10 @@ impl AuthorityService {
         }
         let now = self.world.clock.now();
         let mut identity = self.identity.lock();
+        // `keys::repair` fetches a damaged key from a standby, or waits for an administrator's consent.
+        if shoal_mesh::identity::has_lost_ca_key(identity.directory()) {
+            return Ok(());
+        }
         identity.found_anew(&self.terms.lifetimes, now).map_err(failed)?;
         tracing::warn!("the cluster's CA key is lost; this node generated a new CA");
         self.live.trust(identity.bundle()).map_err(failed)?;

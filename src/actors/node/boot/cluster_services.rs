@@ -23,6 +23,7 @@ use crate::cluster::client_certificates::ClientCertificates;
 use crate::cluster::cluster_config::ClusterConfig;
 use crate::cluster::counts::NetworkMetrics;
 use crate::cluster::feed::server::FeedServer;
+use crate::cluster::keys::repair::KeyRepair;
 use crate::cluster::keys::KeyRing;
 use crate::cluster::members::Members;
 use crate::cluster::neighbours::{Neighbours, UnreachablePods};
@@ -120,7 +121,8 @@ impl ClusterServices<'_> {
         serve_reports(core, body, &self.settings.name);
         self.start_telemetry(core, body);
         let keys = self.key_ring(body, &identity);
-        let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys), holds_key);
+        let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys.clone()), holds_key);
+        let repair = KeyRepair { keys, store: store.clone(), leader_state: quorum_controller.leader_state.clone() };
         let api = self.api_certificate(core, body, &identity, &authority_client, addresses);
         api.begin();
         let renewal = self.renewal(body, &identity, authority_client);
@@ -142,7 +144,7 @@ impl ClusterServices<'_> {
         let mut children = vec![renewal, standing.child(), upgrades.clone().child()];
         // A worker that gets a replica starts again.
         if body.follower.is_none() {
-            children.extend([api.child(), quorum_controller.child(), upgrade::driver::child(upgrades)]);
+            children.extend([api.child(), repair.serve(), quorum_controller.child(), upgrade::driver::child(upgrades)]);
             children.extend(signed);
         }
         children.extend(kubelet.into_iter().chain([recovery.child()]));

@@ -77,7 +77,7 @@ impl Renumbering {
     async fn fill(&self, raft_id: u64) -> Result<(), TaskError> {
         tracing::info!(raft_id, "this worker was promoted; filling its replica while it keeps running");
         rejoin::remove_staged(&self.data)?;
-        let dir = rejoin::staged(&self.data, raft_id);
+        let dir = rejoin::staged(&self.data, raft_id)?;
         let options = StoreOptions { dir, raft_id, role: Role::Join, known: None, ..self.options.clone() };
         let replica = Store::open_with(options, Arc::new(MeshPeers(self.mesh.clone())), self.world.clone()).await?;
         replicas::serve(self.mesh.exports(), &replica);

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Credential, Error, Fingerprint, Identity, Lifetimes, files, stored};
+use super::{Bundle, Credential, Error, Fingerprint, Identity, Lifetimes, files, stored};
 use crate::identity::issue::SigningAuthority;
 use shoal_model::Timestamp;
 
@@ -33,6 +33,15 @@ pub struct HeldKeys {
 impl std::fmt::Debug for Keys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Keys(...)")
+    }
+}
+
+impl Keys {
+    /// Whether these are the keys of the CA that signs in `bundle`, and of no successor that it does not trust.
+    pub fn belong_to(&self, bundle: &Bundle) -> bool {
+        let fingerprint = |pair: &Pair| Bundle::from_pem(&pair.certificate_pem).ok().map(|own| own.signing());
+        fingerprint(&self.authority) == Some(bundle.signing())
+            && self.successor.iter().all(|pair| fingerprint(pair).is_some_and(|key| bundle.contains(key)))
     }
 }
 
@@ -117,8 +126,10 @@ impl Identity {
     /// # Errors
     /// Where the file system refuses; the next start finishes what was begun.
     pub fn dismiss(&mut self) -> Result<(), Error> {
+        // A damaged key can still reveal the real one.
+        files::remove(&self.directory, &[stored::DAMAGED_KEY, stored::DAMAGED_CERTIFICATE])?;
         if self.authority.is_none() {
-            return Ok(());
+            return files::remove(&self.directory, &["ca-next.key", "ca-next.crt"]);
         }
         files::rename(&self.directory, "ca.crt", stored::GONE)?;
         (self.authority, self.successor) = (None, None);

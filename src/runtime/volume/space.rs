@@ -1,0 +1,21 @@
+//! Measures the free space of a file system.
+
+use std::path::Path;
+
+use nix::sys::statvfs::statvfs;
+
+use crate::Error;
+use shoal_node::machine::DiskSpace;
+
+/// The file system of `directory`, which need not exist yet.
+pub(super) fn measure(directory: &Path) -> Result<DiskSpace, Error> {
+    let at = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
+    let found = statvfs(at).map_err(|error| Error::System(format!("cannot measure the disk usage: {error}")))?;
+    let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
+    Ok(DiskSpace {
+        bytes: bytes(found.blocks()),
+        free_bytes: bytes(found.blocks_available()),
+        files: found.files(),
+        free_files: found.files_available(),
+    })
+}

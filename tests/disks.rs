@@ -1,0 +1,62 @@
+//! Separate file systems at each path that the manual allows: the data directory, `store`, `runtime` and `volumes`.
+//!
+//! The harnesses mount them if `SHOAL_TEST_MOUNTS` is set, or after a test has called [`use_separate`].
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::cluster::node::run;
+
+/// Each test is its own process.
+static IS_REQUESTED: AtomicBool = AtomicBool::new(false);
+
+/// Gives separate disks to the nodes that this test creates from now on.
+pub fn use_separate() {
+    IS_REQUESTED.store(true, Ordering::Relaxed);
+}
+
+/// The disks of one node. Dropping them unmounts them.
+pub struct SeparateDisks(PathBuf);
+
+impl SeparateDisks {
+    /// Mounts new ext4 file systems, each with its `lost+found`.
+    pub fn if_requested(data: &Path) -> Option<Self> {
+        if !IS_REQUESTED.load(Ordering::Relaxed) && std::env::var_os("SHOAL_TEST_MOUNTS").is_none() {
+            return None;
+        }
+        let disks = Self(data.to_owned());
+        let image = data.with_extension("ext4");
+        for (name, size) in [("", "8G"), ("store", "2G"), ("runtime", "8G"), ("volumes", "32G")] {
+            run(Command::new("mkfs.ext4")
+                .args(["-q", "-E", "lazy_itable_init,lazy_journal_init"])
+                .arg(&image)
+                .arg(size));
+            run(Command::new("mount").args(["--mkdir", "-o", "loop,noinit_itable"]).arg(&image).arg(data.join(name)));
+            fs::remove_file(&image).expect("the loop device keeps the sparse image open");
+        }
+        run(Command::new("chmod").arg("700").arg(data));
+        Some(disks)
+    }
+}
+
+impl Drop for SeparateDisks {
+    fn drop(&mut self) {
+        let _ = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH);
+    }
+}
+
+/// Removes `path` with its content. Mount points are emptied and stay.
+pub fn wipe(path: &Path) {
+    if path.is_symlink() || !path.is_dir() {
+        return fs::remove_file(path).expect("the file exists");
+    }
+    for entry in fs::read_dir(path).expect("a directory") {
+        wipe(&entry.expect("an entry").path());
+    }
+    if let Err(error) = fs::remove_dir(path) {
+        assert_eq!(error.kind(), ErrorKind::ResourceBusy, "{}", path.display());
+    }
+}
