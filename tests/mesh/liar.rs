@@ -230,6 +230,10 @@ fn commands() -> Vec<(&'static str, Command)> {
             patch(node("b"), None, json!({ "metadata": { "labels": { "shoal.dev/ingress": "true" } } })),
         ),
         (
+            "the record of an Ingress node",
+            patch(node("b"), None, json!({ "metadata": { "labels": { "shoal.dev/default-ingress": "true" } } })),
+        ),
+        (
             "another role",
             patch(node("b"), None, json!({ "metadata": { "annotations": { "shoal.dev/replica": "7" } } })),
         ),

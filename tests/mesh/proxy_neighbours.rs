@@ -112,3 +112,41 @@ fn proxy_address_follows_the_proxy(nodes: [&Machine; 2], client: &Machine) {
         voter.kubectl(&["label", "--overwrite", "node", &worker.name, "shoal.dev/ingress=true"]);
     }
 }
+
+#[test]
+fn former_voter_serves_ingress_until_it_is_released() {
+    let segment = Segment::new();
+    let mut former = Machine::found(&segment, "a", "embedded");
+    // The demotion deletes the original.
+    let kubeconfig = segment.dir().join("kubeconfig");
+    std::fs::copy(&former.kubeconfig, &kubeconfig).unwrap();
+    former.kubeconfig = kubeconfig;
+    let voter = Machine::joined(&segment, "b", "embedded", &former, &former.token(&[]));
+    let address = former.ip.to_string();
+    voter.serve("far");
+    voter.kubectl(&["expose", "pod", "far", "--port=8080"]);
+    voter.kubectl(&["create", "ingress", "old", "--rule=old.test/*=far:8080"]);
+    let head = "apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}";
+    apply(&voter, &format!("{{{head}, spec: {{podSelector: {{}}, ingress: {FROM_PROXY}}}}}"));
+    wait_body(&voter, "old", &address, "far");
+    assert_eq!(voter.field("node/a", r".metadata.labels.shoal\.dev/default-ingress"), "true");
+
+    voter.kubectl(&["label", "node", "a", "shoal.dev/control=false"]);
+    wait_until("a is a worker", 2 * PATIENCE, || {
+        assert_eq!(voter.curl(&["-H", "Host: old.test", &format!("http://{address}/")]).as_deref(), Ok("far"));
+        same(former.own_status()?["worker"].is_object(), true)
+    });
+    let [certificate, key] = segment.certificate("new.test");
+    voter.kubectl(&["create", "secret", "tls", "new", "--cert", &certificate, "--key", &key]);
+    voter.kubectl(&["create", "ingress", "new", "--rule=new.test/*=far:8080,tls=new"]);
+    let resolve = format!("new.test:443:{address}");
+    let wait_serves = |serves: bool| {
+        wait_until(&format!("a serves: {serves}"), PATIENCE, || {
+            same(voter.curl(&["--cacert", &certificate, "--resolve", &resolve, "https://new.test/"]).is_ok(), serves)?;
+            same(voter.field("ingress/new", ".status.loadBalancer.ingress[*].ip").contains(&address), serves)
+        });
+    };
+    wait_serves(true);
+    voter.kubectl(&["label", "node", "a", "shoal.dev/ingress=false"]);
+    wait_serves(false);
+}

@@ -10,14 +10,15 @@ use super::materials::MaterialReader;
 use shoal_controllers::networking::gateway;
 use shoal_edge::ingress::{IngressConfig, PeerSettings};
 use shoal_kube::resource::id;
-use shoal_model::ResourceId;
+use shoal_model::{ObjectKey, ResourceId};
+use shoal_plan::net::ingress::nodes;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::{acme, ingress};
-use shoal_plan::{Follows, Snapshot};
+use shoal_plan::{Follows, Snapshot, select};
 use shoal_route::table::MaterialKind;
 use shoal_view::{ObjectCache, Subscription};
 
-/// How long a node that no longer votes keeps serving, so that clients can follow the status of the Ingresses.
+/// How long a node without a vote or a record keeps serving, so that clients can follow the Ingresses' status.
 const LINGER: Duration = Duration::from_secs(300);
 
 /// Why a node serves Ingresses.
@@ -27,9 +28,9 @@ enum Duty {
     None,
     /// It has the Ingress label.
     Labelled,
-    /// It votes, and no node has the label.
-    Voter,
-    /// It served, and does not vote now. It stops at this time.
+    /// It votes or the leader has recorded it, and no node has the label.
+    Default,
+    /// It served, and has neither a vote nor a record now. It stops at this time.
     Lingering(Instant),
 }
 
@@ -73,12 +74,12 @@ impl RouteSource {
     /// Takes into account that a running edge process serves Ingresses.
     pub fn inherit(&mut self, is_serving: bool) {
         if is_serving && self.duty == Duty::None {
-            self.duty = Duty::Voter;
+            self.duty = Duty::Default;
         }
     }
 
     pub fn is_advertised(&self) -> bool {
-        matches!(self.duty, Duty::Labelled | Duty::Voter)
+        matches!(self.duty, Duty::Labelled | Duty::Default)
     }
 
     /// Whether a Secret, a ConfigMap or an object of Gateway API that matters may have changed since the last call.
@@ -96,9 +97,17 @@ impl RouteSource {
     }
 
     /// What the proxy should serve; `None` until the cache holds the objects that decide it.
-    pub fn evaluate(&mut self, is_voter: bool) -> Option<RouteDecision> {
+    pub fn evaluate(&mut self, is_voter: bool, is_worker: bool) -> Option<RouteDecision> {
         let snapshot = self.cache.snapshot();
-        self.duty = self.duty.next(label(&snapshot, &self.node), is_voter, Instant::now());
+        let own = snapshot.get(&ObjectKey::new(id::NODES, "", &self.node));
+        let is_released = !is_voter && own.is_some_and(|node| nodes::is_released(node));
+        let label = if is_released { Some(false) } else { label(&snapshot, &self.node) };
+        // A replica of an older release sends a recorded worker no routes. That must not close the ports at once.
+        let may_lack_routes = is_worker
+            && own.is_some_and(|node| select::label(node, nodes::RECORD_LABEL) == Some(nodes::PROVISIONAL))
+            && snapshot.list(id::INGRESSES, None).chain(snapshot.list(gateway::GATEWAYS, None)).next().is_none();
+        let is_recorded = !may_lack_routes && own.is_some_and(|node| nodes::is_recorded(node));
+        self.duty = self.duty.next(label, is_voter || is_recorded, Instant::now());
         let is_on_duty = self.duty != Duty::None && snapshot.ingress_settings().is_enabled;
         let (cache, handle) = (&self.cache, &self.handle);
         follow(&mut self.gateway_objects, is_on_duty, gateway::RESOURCES, cache, handle)?;
@@ -112,7 +121,7 @@ impl RouteSource {
         let config = has_routes.then(|| self.config(&snapshot, has_gateways));
         Some(match config.filter(|config| !config.routes.ports.is_empty()) {
             Some(config) => RouteDecision::Serve(config),
-            // A worker without the label is not sent Ingresses, so it cannot tell whether they still exist.
+            // A worker without a label or a record is not sent Ingresses, so it cannot tell whether they still exist.
             None if is_on_duty && matches!(self.duty, Duty::Lingering(_)) => RouteDecision::Keep,
             None => RouteDecision::Close,
         })
@@ -162,11 +171,11 @@ fn follow(
 
 impl Duty {
     /// `label` is whether this node has the Ingress label, or `None` if no node has it.
-    fn next(self, label: Option<bool>, is_voter: bool, now: Instant) -> Self {
+    fn next(self, label: Option<bool>, is_default: bool, now: Instant) -> Self {
         match (label, self) {
             (Some(true), _) => Self::Labelled,
-            (None, _) if is_voter => Self::Voter,
-            (None, Self::Voter) => Self::Lingering(now + LINGER),
+            (None, _) if is_default => Self::Default,
+            (None, Self::Default) => Self::Lingering(now + LINGER),
             (None, Self::Lingering(until)) if now < until => self,
             _ => Self::None,
         }
@@ -174,10 +183,7 @@ impl Duty {
 }
 
 fn label(snapshot: &Snapshot, node: &str) -> Option<bool> {
-    let labelled = snapshot.list(id::NODES, None).filter(|object| {
-        let value = object.meta.labels.as_ref().and_then(|labels| labels.get(ingress::NODE_LABEL));
-        value.is_some_and(|value| value == "true")
-    });
+    let labelled = snapshot.list(id::NODES, None).filter(|object| nodes::is_labelled(object));
     labelled.map(|object| *object.key.name == *node).max()
 }
 
@@ -190,13 +196,13 @@ mod tests {
         let now = Instant::now();
         let lingering = Duty::Lingering(now + LINGER);
         for (before, label, is_voter, at, after) in [
-            (Duty::None, None, true, now, Duty::Voter),
+            (Duty::None, None, true, now, Duty::Default),
             (Duty::None, None, false, now, Duty::None),
-            (Duty::Voter, None, false, now, lingering),
+            (Duty::Default, None, false, now, lingering),
             (lingering, None, false, now + LINGER / 2, lingering),
             (lingering, None, false, now + LINGER, Duty::None),
-            (lingering, None, true, now, Duty::Voter),
-            (Duty::Voter, Some(false), true, now, Duty::None),
+            (lingering, None, true, now, Duty::Default),
+            (Duty::Default, Some(false), true, now, Duty::None),
             (Duty::None, Some(true), false, now, Duty::Labelled),
             (Duty::Labelled, None, false, now, Duty::None),
         ] {

@@ -148,7 +148,7 @@ impl TableSource {
         let is_voter =
             self.store.members().iter().any(|replica| *replica.node == *self.node && votes(replica.standing));
         self.routes_due = Instant::now() + ROUTES_EVERY;
-        match self.routes.evaluate(is_voter) {
+        match self.routes.evaluate(is_voter, self.store.is_worker()) {
             None => return false,
             Some(RouteDecision::Keep) => {}
             Some(RouteDecision::Close) => self.wanted = Some(Arc::default()),

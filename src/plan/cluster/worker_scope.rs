@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use self::gateway::Reference;
 use super::registration::ADDRESSES;
-use crate::net::ingress::{NODE_LABEL, referenced_secrets};
+use crate::net::ingress::{NODE_LABEL, nodes, referenced_secrets};
 use crate::references::{References, is_created_by_node};
 use crate::storage::moves::ActiveMove;
 use crate::storage::{claim_name, local, volume_snapshot};
@@ -106,9 +106,11 @@ pub fn namesakes(node: &str) -> [ObjectKey; 3] {
         .map(|(resource, namespace)| ObjectKey::new(resource, namespace, node))
 }
 
-/// Whether a stored Node is labelled to serve Ingresses.
+/// Whether a stored Node is labelled or recorded to serve Ingresses.
 pub fn serves_ingress(node: &[u8]) -> bool {
-    at(&read(node), "/metadata/labels").get(NODE_LABEL).is_some_and(|value| value == "true")
+    let node = read(node);
+    let label = |name: &'static str| at(&node, "/metadata/labels").get(name).and_then(Value::as_str);
+    label(NODE_LABEL) == Some("true") || nodes::has_record(label)
 }
 
 /// What a node needs with one of its own objects.

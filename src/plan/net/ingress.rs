@@ -17,6 +17,7 @@ pub mod dashboard;
 pub mod finding;
 mod host;
 pub mod index;
+pub mod nodes;
 pub mod offline;
 pub mod ownership;
 mod parsed;
@@ -37,6 +38,7 @@ pub use self::class::{
     has_controller,
 };
 use self::dashboard::DashboardHost;
+pub use self::nodes::NODE_LABEL;
 pub use self::parsed::SHARE_HOST;
 pub use self::secrets::referenced_secrets;
 use self::served::ServedIngress;
@@ -56,9 +58,6 @@ pub fn first_claim_times(snapshot: &Snapshot) -> BTreeMap<Arc<str>, i64> {
     }
     times
 }
-
-/// The label of nodes whose proxies listen; where no node has it, those that vote do.
-pub const NODE_LABEL: &str = "shoal.dev/ingress";
 
 /// Decides whether `host` serves the dashboard. Returns `None` if no Ingress of the built-in proxy requests that.
 pub fn dashboard_host(snapshot: &Snapshot, host: &str) -> Option<DashboardHost> {

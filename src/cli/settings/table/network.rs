@@ -124,7 +124,7 @@ pub const SETTINGS: &[Setting] = &[
     one(
         "ingress.http_port",
         "number",
-        "HTTP port of the Ingress proxy. While an Ingress exists, the proxy listens on the nodes labeled `shoal.dev/ingress=true`, or on the voters if no node has that label.",
+        "HTTP port of the Ingress proxy. While an Ingress exists, the proxy listens on the nodes labeled `shoal.dev/ingress=true`, or on the voters and former voters if no node has that label.",
         |s, v| parse::number(v, 1..=65_535).map(|port| s.node.ingress.http_port = port),
     ),
     one("ingress.https_port", "number", "HTTPS port of the Ingress proxy, also used for HTTP/3 over UDP.", |s, v| {

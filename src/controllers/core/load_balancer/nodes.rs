@@ -47,7 +47,7 @@ pub fn offer(object: &Object, service: &Service, snapshot: &Snapshot) -> Result<
         let typed = node.view::<Node>()?;
         if select::label(node, EXCLUDED).is_none() && (!offer::is_local(service) || has_endpoint(&node.key.name)) {
             for address in families.iter().filter_map(|family| address_of(&typed, *family)) {
-                // The proxy of a former voter listens for some more minutes, so any node may withdraw its own address.
+                // A proxy that is no longer chosen may still listen, so any node may withdraw its own address.
                 if chosen.contains(&*node.key.name) || !addresses.contains_key(&address) {
                     addresses.insert(address, balancer::proxy_ports(node));
                 }

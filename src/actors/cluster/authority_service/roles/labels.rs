@@ -1,4 +1,5 @@
-//! The leader's reconciliation of the `node-role.kubernetes.io/*` labels, and of the voters' scale-down protection.
+//! The leader's reconciliation of the `node-role.kubernetes.io/*` labels, the voters' scale-down protection, and the
+//! record of the nodes that serve Ingresses.
 
 use std::time::Duration;
 
@@ -6,11 +7,14 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::AuthorityService;
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::NodeId;
-use shoal_plan::Command;
 use shoal_plan::cluster::roles::{labels, scale_down};
-use shoal_store::ReplicaRole;
+use shoal_plan::net::ingress::nodes::record_patches;
+use shoal_plan::net::services::balancer::INGRESS_PORTS;
+use shoal_plan::{Command, select};
+use shoal_store::{ReplicaRole, level};
 
 /// Maximum number of Nodes that one pass patches.
 const MAX_PATCHES: usize = 32;
@@ -39,6 +43,12 @@ impl AuthorityService {
             // One write per Node and pass: each is conditional on the version that was read.
             scale_down::patch(node, is_voter).or_else(|| labels::patch(node, label?, &snapshot))
         });
-        patches.take(MAX_PATCHES).collect()
+        let is_serving_voter = |node: &Object| {
+            select::annotation(node, INGRESS_PORTS).is_some()
+                && replicas.iter().any(|one| *one.node == *node.key.name && one.standing != ReplicaRole::Learner)
+        };
+        // If both change one Node, the second write conflicts and the next pass repeats it.
+        let records = record_patches(&snapshot, &is_serving_voter, self.store.level() >= level::RETURNING_NODES);
+        records.into_iter().chain(patches).take(MAX_PATCHES).collect()
     }
 }
