@@ -28,6 +28,7 @@ pub mod front_proxy;
 pub mod join_endpoint;
 mod key_tenure;
 pub mod keys;
+pub mod link_survey;
 pub mod load;
 pub mod manifests;
 pub mod members;

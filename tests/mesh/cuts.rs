@@ -1,5 +1,7 @@
 //! Links that fail between nodes which others still reach: nobody is declared dead.
 
+mod nat;
+
 use std::time::Duration;
 
 use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};

@@ -3,6 +3,7 @@
 
 mod key_failures;
 mod leader_state;
+mod loops;
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -13,15 +14,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use ractor::ActorProcessingErr;
 use serde_json::json;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 pub use self::leader_state::LeaderState;
 use super::cluster_config::{ClusterConfig, LEAVING};
 use crate::control::report::ActorReport;
-use crate::service::Service as Task;
-use crate::supervisor::Child;
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -29,7 +27,7 @@ use shoal_kube::status::Status;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::HeldKeys;
 use shoal_mesh::member::{GossipRole, Life, View};
-use shoal_model::{CollectTree as _, Epoch, NodeId, ObjectKey, Revision};
+use shoal_model::{CollectTree as _, Epoch, NodeId, ObjectKey};
 use shoal_plan::Command;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::node_order::NodeOrder;
@@ -95,31 +93,6 @@ pub struct QuorumController {
 }
 
 impl QuorumController {
-    /// The child `quorum_controller` of a supervisor.
-    pub fn child(self) -> Child {
-        Task::child("quorum-controller", move || {
-            let this = self.clone();
-            async move { this.run().await }
-        })
-    }
-
-    async fn run(self) -> Result<(), ActorProcessingErr> {
-        let mut view = self.mesh.view();
-        self.cache.keep::<NodeOrder>();
-        self.cache.reached(Revision(1)).await;
-        loop {
-            match timeout(LOOK_WITHIN, self.look()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(error = error.message, "failed to reconcile the voters"),
-                Err(_) => tracing::warn!("reconciling the voters timed out; retrying"),
-            }
-            let wait = if self.store.role() == ReplicaRole::Learner { LOOK_IDLE } else { LOOK_EVERY };
-            if let Ok(Err(_)) = timeout(wait, view.changed()).await {
-                return Err("the mesh has stopped".into());
-            }
-        }
-    }
-
     async fn look(&self) -> Result<(), Status> {
         let role = self.store.role();
         self.tell(role);
@@ -238,6 +211,7 @@ impl QuorumController {
                 zone: object.map_or(zone, |object| confirmed_zone(object, zone)).to_owned(),
                 node: one.node,
                 health,
+                links: leader_state.survey.links_of(one.raft_id),
             }
         };
         self.store.members().into_iter().map(replica).collect()

@@ -28,6 +28,8 @@ pub const FEED: Senders = Senders::Members;
 pub const NODE_REPORTS: Senders = Senders::Voters;
 /// Who may tell this node that its role has changed. It asks the authority then.
 pub const ROLE: Senders = Senders::Voters;
+/// Nodes that may make this node probe its links to others.
+pub const LINK_PROBES: Senders = Senders::Voters;
 /// Senders of reports about their own manifests and backup files. The handler accepts them only from replicas.
 pub const REPLICA_REPORTS: Senders = Senders::Members;
 

@@ -1,14 +1,24 @@
 //! Who votes: how many nodes, which ones, and the next step towards that. The voters change together, in one step that
 //! a majority of both the old and the new ones decides, and are odd in number before and after: an even number bears
 //! no more deaths than one less.
+//!
+//! Voters should reach each other without a relay, or the relay's failure ends the quorum. Their number therefore grows
+//! only with directly connected nodes. A failed voter is replaced in any case, and links never reduce the number.
 
-use std::collections::BTreeSet;
+pub mod links;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use self::links::{Link, LinkKind};
 use shoal_model::CollectTree as _;
 
 /// A learner that is further behind than so many entries is not made a voter: writes would wait for it.
 pub const MAX_LAG: u64 = 1_024;
+/// A starting node rejects a survey as an older release does. After this time it counts as an older release.
+const UNREPORTED_AFTER: Duration = Duration::from_secs(2);
+/// For this long, a link may be indirect only because its nodes have just met.
+const LINK_SETTLES_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the cluster's settings say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +27,13 @@ pub struct QuorumPolicy {
     pub voters_max: usize,
     /// How long a voter is silent before another node votes instead.
     pub replace_after: Duration,
+}
+
+impl QuorumPolicy {
+    /// How long links must be unchanged to move a vote. The mesh keeps using a relay for a while after a cut has ended.
+    pub fn repair_after(&self) -> Duration {
+        self.replace_after.saturating_mul(4)
+    }
 }
 
 /// How a replica's node is, as far as the leader knows.
@@ -49,6 +66,60 @@ pub struct Replica {
     pub lag: u64,
     /// How its node is.
     pub health: NodeHealth,
+    /// The measured links to other replicas, by Raft ID.
+    pub links: BTreeMap<u64, Link>,
+}
+
+impl Replica {
+    fn is_current(&self) -> bool {
+        self.health == NodeHealth::Well && self.lag <= MAX_LAG
+    }
+
+    /// Whether the link to `other` has been of this kind for at least `age`.
+    fn has_link(&self, other: &Self, kind: LinkKind, age: Duration) -> bool {
+        self.links.get(&other.id).is_some_and(|link| link.kind == kind && link.age >= age)
+    }
+
+    /// The number of `others` to which the link is indirect, or has yet to be measured.
+    fn missing_links(&self, others: &[&Self]) -> usize {
+        let is_missing = |other: &Self| match self.links.get(&other.id) {
+            Some(Link { kind: LinkKind::Direct, .. }) => false,
+            Some(Link { kind: LinkKind::Indirect, .. }) => true,
+            Some(Link { kind: LinkKind::Unreported, age }) if *age >= UNREPORTED_AFTER => false,
+            _ => other.id != self.id && other.health == NodeHealth::Well,
+        };
+        others.iter().filter(|other| is_missing(other)).count()
+    }
+}
+
+/// Whether a learner has a link that should be measured again soon, because its promotion may be waiting for it.
+pub fn has_new_links(replicas: &[Replica]) -> bool {
+    let live = || replicas.iter().filter(|one| one.health == NodeHealth::Well);
+    let is_new = |link: &Link| link.kind != LinkKind::Direct && link.age < LINK_SETTLES_WITHIN;
+    let mut learners = live().filter(|one| !one.votes);
+    learners.any(|one| live().any(|other| other.id != one.id && one.links.get(&other.id).is_none_or(is_new)))
+}
+
+/// A seat among the voters that is empty or badly filled because of indirect links, and that no standby can take.
+pub struct Vacancy<'a>(Picture<'a>);
+
+impl<'a> Vacancy<'a> {
+    /// The vacancy, if there is one. The arguments are those of [`next_beside`].
+    pub fn find(workers: usize, replicas: &'a [Replica], terms: &'a QuorumPolicy) -> Option<Self> {
+        let vacancy = Self(Picture { workers, replicas, terms });
+        let is_cut = |one: &Replica| replicas.iter().any(|other| vacancy.0.is_cut(one, other));
+        let fits = |one: &Replica| vacancy.fits(&|other| one.has_link(other, LinkKind::Direct, Duration::ZERO));
+        let is_open = replicas.iter().any(is_cut) && vacancy.fits(&|_| true) && !vacancy.0.learners().any(fits);
+        is_open.then_some(vacancy)
+    }
+
+    /// Whether a node would get a vote, given the replicas that it reaches directly.
+    pub fn fits(&self, reaches: &dyn Fn(&Replica) -> bool) -> bool {
+        let voters: Vec<&Replica> = self.0.voters().collect();
+        let has_partner = self.0.learners().any(|one| reaches(one) && one.missing_links(&voters) == 0);
+        (voters.len() < self.0.wanted() && has_partner && self.0.voters().all(reaches))
+            || self.0.replaceable(reaches).is_some()
+    }
 }
 
 /// The next step.
@@ -91,9 +162,13 @@ struct Picture<'a> {
 }
 
 impl Picture<'_> {
-    fn next(&self) -> Option<Step> {
+    fn wanted(&self) -> usize {
         let nodes = self.replicas.iter().filter(|replica| replica.health != NodeHealth::Leaving).count();
-        let mut target = self.target(wanted(nodes + self.workers, self.terms.voters_max));
+        wanted(nodes + self.workers, self.terms.voters_max)
+    }
+
+    fn next(&self) -> Option<Step> {
+        let mut target = self.target(self.wanted());
         if let Some(lacking) = self.replicas.iter().find(|one| target.contains(&one.id) && !one.holds_key) {
             // A voter that is silent is given the key when it is back.
             if !lacking.votes {
@@ -106,17 +181,50 @@ impl Picture<'_> {
         // A leader that leaves still votes until another leads.
         target.extend(self.voters().filter(|voter| voter.leads).map(|leader| leader.id));
         let voters: BTreeSet<u64> = self.voters().map(|voter| voter.id).collect_tree();
-        if target == voters { self.second_holder() } else { Some(Step::Vote(target)) }
+        if target == voters { self.second_holder().or_else(|| self.repair()) } else { Some(Step::Vote(target)) }
+    }
+
+    /// Replaces a voter that has a lasting indirect link by a learner with lasting direct links to the other voters.
+    /// All voters must be current, so that the old and the new majority each have a node to spare.
+    fn repair(&self) -> Option<Step> {
+        if !self.voters().all(|voter| voter.leads || voter.is_current()) {
+            return None;
+        }
+        let swaps = self.learners().filter_map(|new| {
+            Some((self.replaceable(&|voter| new.has_link(voter, LinkKind::Direct, self.terms.repair_after()))?, new))
+        });
+        let (old, new) = swaps.min_by_key(|(old, new)| (old.leads, !new.holds_key, new.id))?;
+        let staying = self.voters().filter(|voter| voter.id != old.id);
+        if old.leads {
+            let voters: Vec<&Replica> = self.voters().collect();
+            return staying.min_by_key(|one| one.missing_links(&voters)).map(|heir| Step::HandOver(heir.id));
+        }
+        let target = staying.chain([new]).map(|one| one.id).collect_tree();
+        Some(if new.holds_key { Step::Vote(target) } else { Step::Entrust(new.id) })
+    }
+
+    /// The voter whose replacement removes the most indirect links, given the replicas that the newcomer reaches.
+    fn replaceable(&self, reaches: &dyn Fn(&Replica) -> bool) -> Option<&Replica> {
+        let cuts = |one: &Replica| self.voters().filter(|other| self.is_cut(one, other)).count();
+        let helps = |old: &&Replica| cuts(old) > 0 && self.voters().all(|other| other.id == old.id || reaches(other));
+        self.voters().filter(helps).max_by_key(|old| (cuts(old), !old.leads, old.id))
+    }
+
+    fn is_cut(&self, one: &Replica, other: &Replica) -> bool {
+        one.has_link(other, LinkKind::Indirect, self.terms.repair_after())
+    }
+
+    /// The learners that are fit to vote.
+    fn learners(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().filter(|one| !one.votes && one.is_current())
     }
 
     /// Where one node votes another one holds the key as well: the death of one disk must not end the cluster.
     fn second_holder(&self) -> Option<Step> {
-        let is_fit = |one: &&Replica| !one.votes && one.health == NodeHealth::Well && one.lag <= MAX_LAG;
-        let learners = || self.replicas.iter().filter(is_fit);
-        if self.voters().count() != 1 || learners().any(|one| one.holds_key) {
+        if self.voters().count() != 1 || self.learners().any(|one| one.holds_key) {
             return None;
         }
-        learners().map(|one| one.id).min().map(Step::Entrust)
+        self.learners().map(|one| one.id).min().map(Step::Entrust)
     }
 
     /// A change that was interrupted is ended before anything else: until then the cluster needs majorities of the old and the
@@ -147,7 +255,10 @@ impl Picture<'_> {
             chosen.retain(|one| one.id != surplus);
         }
         while chosen.len() < wanted {
-            let Some(next) = self.candidate(&chosen) else { break };
+            let Some(next) = self.candidate(&chosen, chosen.len() % 2 == 1) else { break };
+            if chosen.len() >= self.voters().count() && next.missing_links(&chosen) > 0 {
+                break;
+            }
             chosen.push(next);
         }
         if chosen.len() == wanted {
@@ -157,11 +268,16 @@ impl Picture<'_> {
         chosen.iter().map(|one| one.id).collect_tree()
     }
 
-    /// The learner to promote: of the zone with the fewest voters, then one that holds the key already, then the first.
-    fn candidate(&self, chosen: &[&Replica]) -> Option<&Replica> {
-        let is_fit = |one: &&Replica| !one.votes && one.health == NodeHealth::Well && one.lag <= MAX_LAG;
-        let free = self.replicas.iter().filter(is_fit).filter(|one| chosen.iter().all(|other| other.id != one.id));
-        free.min_by_key(|one| (crowd(chosen, one), !one.holds_key, one.id))
+    /// The learner to promote: the best connected, then of the zone with the fewest voters, then one that holds the key
+    /// already, then the first. With `needs_partner`, a second learner must follow to make the number odd.
+    fn candidate(&self, chosen: &[&Replica], needs_partner: bool) -> Option<&Replica> {
+        let free = || self.learners().filter(|one| chosen.iter().all(|other| other.id != one.id));
+        free().min_by_key(|one| {
+            let is_partner =
+                |other: &Replica| other.id != one.id && other.missing_links(chosen) + one.missing_links(&[other]) == 0;
+            let lacks_partner = needs_partner && !free().any(is_partner);
+            (one.missing_links(chosen), lacks_partner, crowd(chosen, one), !one.holds_key, one.id)
+        })
     }
 
     /// One of a zone without voters instead of one of a zone with two more, while that helps.
@@ -169,7 +285,7 @@ impl Picture<'_> {
         if chosen.len() < 2 {
             return;
         }
-        while let Some(candidate) = self.candidate(chosen) {
+        while let Some(candidate) = self.candidate(chosen, false).filter(|one| one.missing_links(chosen) == 0) {
             let followers = chosen.iter().filter(|one| !one.leads);
             let Some(most) = followers.max_by_key(|one| (crowd(chosen, one), one.id)).copied() else { return };
             if crowd(chosen, candidate) + 1 >= crowd(chosen, most) {
@@ -210,12 +326,16 @@ fn crowd(chosen: &[&Replica], one: &Replica) -> usize {
     chosen.iter().filter(|other| other.zone == one.zone).count()
 }
 
-/// Who goes where there are too many: one that is not well, then one of the most crowded zone; never the leader.
+/// Who goes where there are too many: one that is not well, then the worst connected, then one of the most crowded
+/// zone; never the leader.
 fn dismissed(chosen: &[&Replica]) -> Option<u64> {
     let others = chosen.iter().filter(|one| !one.leads);
-    let last = others.max_by_key(|one| (one.health != NodeHealth::Well, crowd(chosen, one), one.id));
+    let last = others
+        .max_by_key(|one| (one.health != NodeHealth::Well, one.missing_links(chosen), crowd(chosen, one), one.id));
     last.map(|one| one.id)
 }
 
+#[cfg(test)]
+mod link_tests;
 #[cfg(test)]
 mod tests;

@@ -208,3 +208,26 @@ pub fn next(
     let is_short = counted.len() < voters || nodes.iter().filter(|one| one.counts(&patient)).count() < places;
     best.filter(|best| is_short || spreads(*best)).map(|best| RoleChange::Promote(best.node.clone()))
 }
+
+/// A node that the replicas reach directly, and that would therefore be a better voter than any other standby.
+#[derive(Debug, PartialEq, Eq)]
+pub struct VoterCandidate(pub Option<String>);
+
+impl crate::snapshot::Input for VoterCandidate {}
+
+impl VoterCandidate {
+    /// Amends the result of [`next`], so that the candidate holds an additional replica until it votes.
+    pub fn amend(&self, step: Option<RoleChange>, nodes: &[RoleHolder], policy: &QuorumPolicy) -> Option<RoleChange> {
+        let find = |name: &str| nodes.iter().find(|one| one.node == name);
+        let Some(candidate) = self.0.as_deref().and_then(find).filter(|one| one.is_eligible()) else { return step };
+        match (&step, candidate.role) {
+            (None, NodeRole::Worker) if candidate.health == NodeHealth::Well => {
+                Some(RoleChange::Promote(candidate.node.clone()))
+            }
+            (Some(RoleChange::Demote(node)), NodeRole::Standby) if find(node).is_some_and(|one| one.counts(policy)) => {
+                None
+            }
+            _ => step,
+        }
+    }
+}

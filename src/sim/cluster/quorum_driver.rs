@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::keys::KeyHolder;
 use super::workload::{Shared, Wanted};
 use crate::mesh::net::Slot;
+use shoal_actors::cluster::link_survey::{self, LinkSurvey};
 use shoal_actors::cluster::quorum_controller::KeyHolders as _;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::Life;
@@ -53,10 +54,14 @@ impl QuorumDriver {
     /// Keeps without end.
     pub async fn keep(self) {
         let (mut since, mut asked) = (Instant::now(), Instant::now());
+        let mut survey = LinkSurvey::default();
+        let mut surveying: Option<tokio::task::JoinHandle<bool>> = None;
+        link_survey::serve(&self.mesh);
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             if !self.store.leads() {
                 since = Instant::now();
+                survey = LinkSurvey::default();
                 continue;
             }
             if self.plans && self.store.level() < level::OWN && asked.elapsed() >= RAISE_EVERY {
@@ -64,8 +69,15 @@ impl QuorumDriver {
                 let _ = self.store.raise_level().await;
             }
             let wanted = self.shared.wanted.lock().clone();
+            let members = self.store.members();
+            let replicas: Vec<_> = members.iter().map(|member| self.replica(member, &wanted, since, &survey)).collect();
+            if self.plans && surveying.as_ref().is_none_or(tokio::task::JoinHandle::is_finished) {
+                let (survey, mesh, replicas) = (survey.clone(), self.mesh.clone(), replicas.clone());
+                let level = self.store.level();
+                surveying = Some(tokio::spawn(async move { survey.refresh(&mesh, &replicas, level).await }));
+            }
             let successor = self.shared.successor.lock().take();
-            let step = successor.map(Step::HandOver).or_else(|| self.next(&wanted, since));
+            let step = successor.map(Step::HandOver).or_else(|| self.next(&wanted, &replicas));
             let Some(step) = step else { continue };
             let done = self.take(&step).await;
             self.shared.trace.note(format!("replica {} as leader: {step:?}: {done:?}", self.store.raft_id()));
@@ -83,7 +95,7 @@ impl QuorumDriver {
     }
 
     /// First who is not wanted, then who is missing, then what the plan says.
-    fn next(&self, wanted: &BTreeMap<Slot, Wanted>, since: Instant) -> Option<Step> {
+    fn next(&self, wanted: &BTreeMap<Slot, Wanted>, replicas: &[quorum::Replica]) -> Option<Step> {
         let members = self.store.members();
         let known = |id: u64| wanted.values().any(|one| one.raft_id == id);
         if let Some(stranger) = members.iter().find(|member| !known(member.raft_id)) {
@@ -96,8 +108,7 @@ impl QuorumDriver {
         if !self.plans {
             return None;
         }
-        let replicas: Vec<quorum::Replica> = members.iter().map(|member| self.replica(member, wanted, since)).collect();
-        match quorum::next(&replicas, &self.store.configurations(), &TERMS)? {
+        match quorum::next(replicas, &self.store.configurations(), &TERMS)? {
             Planned::Entrust(id) => {
                 let node = members.iter().find(|member| member.raft_id == id).map(|member| member.node.clone());
                 node.map(Step::Entrust)
@@ -112,6 +123,7 @@ impl QuorumDriver {
         member: &shoal_store::Replica,
         wanted: &BTreeMap<Slot, Wanted>,
         since: Instant,
+        survey: &LinkSurvey,
     ) -> quorum::Replica {
         let view = self.mesh.view();
         let view = view.borrow();
@@ -133,6 +145,7 @@ impl QuorumDriver {
             holds_key: leads || self.keys.holds(&NodeId(member.node.as_str().into())),
             lag: member.lag.unwrap_or(u64::MAX),
             health,
+            links: survey.links_of(member.raft_id),
         }
     }
 }

@@ -226,6 +226,7 @@ fn export_handlers(leader: &Quorum, service: &Service) {
     commands::tokens::source(Arc::new(tokens), store, mesh);
     replicas::export(mesh.exports(), store);
     node_reports::serve(mesh, registry);
+    shoal_actors::cluster::link_survey::serve(mesh);
     shoal_actors::liveness::protocol::serve(store, mesh, world.clock.clone());
     PassThrough::new(store.clone(), mesh.clone(), live.clone(), world.clone(), &service.stop);
 }

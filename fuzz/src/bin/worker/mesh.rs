@@ -217,6 +217,7 @@ pub fn calls() -> Vec<Vec<u8>> {
         message("worker liveness", json!("Standing")),
         message("worker api/connections", json!({ "client": { "V4": [[192, 0, 2, 1], 1] } })),
         message("worker admission/reports", Value::Null),
+        message("worker links/reports", json!({ "peers": ["standby"], "probe": false })),
         message("worker replica/forwarded", json!({ "ReadIndex": { "remind": true, "follows": null, "dated": true } })),
         message("standby replica-writes", json!({ "ManifestReport": {} })),
     ]);

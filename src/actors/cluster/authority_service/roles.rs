@@ -146,7 +146,11 @@ impl AuthorityService {
             worker.health = NodeHealth::Silent(Duration::ZERO);
         }
         let (policy, standbys, replace_standby_after) = self.role_policy();
-        roles::next(&holders, &policy, standbys, replace_standby_after)
+        let step = roles::next(&holders, &policy, standbys, replace_standby_after);
+        match self.cache.snapshot().input::<roles::VoterCandidate>() {
+            Some(candidate) => candidate.amend(step, &holders, &policy),
+            None => step,
+        }
     }
 
     /// The current quorum policy, the number of standbys, and the absence after which a standby is replaced.

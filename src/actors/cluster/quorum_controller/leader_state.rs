@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::key_failures::KeyFailures;
 use crate::cluster::key_tenure::KeyTenure;
+use crate::cluster::link_survey::LinkSurvey;
 use shoal_mesh::identity::HeldKeys;
 
 /// What a leader knows beyond the log.
@@ -21,6 +22,15 @@ pub struct LeaderState {
     pub(super) gave: Option<Instant>,
     /// When the replicas were last asked what they can do.
     pub(super) asked: Option<Instant>,
+    /// The links between the replicas.
+    pub(super) survey: LinkSurvey,
     /// Until when this node keeps the authority's key, while it does not lead.
     pub(super) tenure: KeyTenure,
+}
+
+impl LeaderState {
+    /// Records that a replica has lost the CA key, so that the leader sends it again if the replica should have it.
+    pub fn forget_key_of(&mut self, raft_id: u64) {
+        self.holds_key.remove(&raft_id);
+    }
 }

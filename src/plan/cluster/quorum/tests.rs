@@ -2,12 +2,12 @@
 
 use super::*;
 
-const TERMS: QuorumPolicy = QuorumPolicy { voters_max: 5, replace_after: Duration::from_secs(30) };
-const LONG: NodeHealth = NodeHealth::Silent(Duration::from_secs(31));
-const SHORT: NodeHealth = NodeHealth::Silent(Duration::from_secs(29));
+pub(super) const TERMS: QuorumPolicy = QuorumPolicy { voters_max: 5, replace_after: Duration::from_secs(30) };
+pub(super) const LONG: NodeHealth = NodeHealth::Silent(Duration::from_secs(31));
+pub(super) const SHORT: NodeHealth = NodeHealth::Silent(Duration::from_secs(29));
 
 /// `n` nodes of which the first `votes` vote and the first leads.
-fn cluster(n: u64, votes: u64) -> Vec<Replica> {
+pub(super) fn cluster(n: u64, votes: u64) -> Vec<Replica> {
     let replica = |id| Replica {
         id,
         node: format!("n{id}"),
@@ -17,6 +17,7 @@ fn cluster(n: u64, votes: u64) -> Vec<Replica> {
         holds_key: id <= votes,
         lag: 0,
         health: NodeHealth::Well,
+        links: (1..=n).map(|peer| (peer, Link { kind: LinkKind::Direct, age: Duration::ZERO })).collect(),
     };
     (1..=n).map(replica).collect()
 }
@@ -32,7 +33,7 @@ fn apply(replicas: &mut [Replica], step: &Step) {
 }
 
 /// Takes every step, checking what must be true of each; the voters at the end.
-fn settle(replicas: &mut [Replica], terms: &QuorumPolicy) -> Vec<u64> {
+pub(super) fn settle(replicas: &mut [Replica], terms: &QuorumPolicy) -> Vec<u64> {
     for _ in 0..64 {
         let Some(step) = next(replicas, &[], terms) else {
             return replicas.iter().filter(|one| one.votes).map(|one| one.id).collect();

@@ -130,3 +130,18 @@ fn gossiped_zone_counts_only_if_the_node_has_it() {
     let founder = node_object("a", 2026, &json!({}), &labels);
     assert_eq!(["new", "forged", ""].map(|zone| confirmed_zone(&founder, zone)), ["new", "new", ""]);
 }
+
+#[test]
+fn voter_candidate_holds_an_additional_replica_until_it_votes() {
+    for (words, expected) in [
+        ("v v v s s w", Some(RoleChange::Promote("5".into()))),
+        ("v v v s s w-", None),
+        ("v v v s s s", None),
+        ("v v v s- s s", Some(RoleChange::Demote("3".into()))),
+        ("v v s s s v", Some(RoleChange::Demote("4".into()))),
+    ] {
+        let all = nodes(words);
+        let step = next(&all, &POLICY, 2, REPLACE_STANDBY_AFTER);
+        assert_eq!(VoterCandidate(Some("5".into())).amend(step, &all, &POLICY), expected, "{words}");
+    }
+}

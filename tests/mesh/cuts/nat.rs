@@ -1,0 +1,75 @@
+//! The choice of voters among nodes that reach each other only through a relay.
+#![cfg(test)]
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::super::harness::process::{bounded, ip, nft, within};
+use super::super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
+
+/// The namespace of a machine's segment, which has the address of the default gateway.
+fn router_of(machine: &Machine) -> String {
+    machine.namespace().rsplit_once('-').expect("the name follows a hyphen").0.to_owned()
+}
+
+/// Connects the segment of `private` to the segment of `public` through a NAT with the given address.
+fn add_nat(private: &Machine, public: &Machine, address: std::net::Ipv4Addr) {
+    let (router, outside, port) = (router_of(private), router_of(public), &private.name);
+    ip(&format!("link add wan netns {router} type veth peer name nat-{port} netns {outside}"));
+    ip(&format!("-n {outside} link set nat-{port} master bridge up"));
+    ip(&format!("-n {router} address add {address}/24 dev wan"));
+    ip(&format!("-n {router} link set wan up"));
+    bounded(within(&router, "sh").args(["-c", "echo 1 >/proc/sys/net/ipv4/ip_forward"]), PATIENCE).unwrap();
+    let chain = "type nat hook postrouting priority 100;\n oifname \"wan\" masquerade";
+    nft(&router, &format!("table ip nat {{\n chain leaving {{\n {chain}\n }}\n}}\n"));
+}
+
+fn voters(node: &Machine) -> Result<String, String> {
+    Ok(node.voters()?.into_iter().collect())
+}
+
+fn wait_until_d_votes(node: &Machine) {
+    wait_until("d votes with one of b and c", 2 * PATIENCE, || same(voters(node)?.replace('c', "b").as_str(), "abd"));
+}
+
+#[test]
+fn nodes_behind_separate_nats_do_not_both_vote() {
+    let [public, left, right] = [(); 3].map(|()| Segment::new());
+    // Without standbys, d joins as a worker.
+    let [mut a, mut b, mut c, mut d] = [(&public, "a"), (&left, "b"), (&right, "c"), (&public, "d")]
+        .map(|(segment, name)| Machine::tuned(segment, name, "hollow", "standbys = 0"));
+    a.up(&[]);
+    a.wait_usable();
+    let token = a.token(&[]);
+    for (node, host) in [(&mut b, 201), (&mut c, 202)] {
+        add_nat(node, &a, public.address(host));
+        node.join(&a, &token);
+        node.wait_ready();
+    }
+    wait_until("the status names a", PATIENCE, || {
+        same(&a.quorum()?["onlyLinks"], &json!([{ "node": "a", "between": [["b", "c"]] }]))?;
+        same(a.try_shoal(&["status", "--check"])?.contains("a is the only link between b and c"), true)
+    });
+    holds("a votes alone", Duration::from_secs(2), || same(voters(&a)?.as_str(), "a"));
+
+    d.join(&a, &token);
+    wait_until_d_votes(&a);
+    wait_until("the notice ends", PATIENCE, || same(a.quorum()?["onlyLinks"].is_null(), true));
+    a.kill_9();
+    wait_until("a write without a", PATIENCE, || {
+        d.try_kubectl(&["label", "--overwrite", "namespace", "default", "x=y"])
+    });
+}
+
+#[test]
+fn relayed_voter_is_replaced_by_a_connected_standby() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let token = a.token(&[]);
+    let [b, c] = ["b", "c"].map(|name| Machine::joined(&segment, name, "hollow", &a, &token));
+    wait_until("three voters", PATIENCE, || same(voters(&a)?.as_str(), "abc"));
+    b.cut_from(&c);
+    let _d = Machine::joined(&segment, "d", "hollow", &a, &token);
+    wait_until_d_votes(&a);
+}
