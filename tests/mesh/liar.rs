@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use shoal::actors::cluster::authority_client::{AuthorityCalls, AuthorityRequest};
 use shoal::actors::cluster::commands::{CommandCalls, Request, Sent};
 use shoal::actors::cluster::keys::KeyCalls;
+use shoal::actors::cluster::keys::repair::LostKeyCalls;
 use shoal::actors::cluster::replicas::MeshPeers;
 use shoal::kube::resource::id;
 use shoal::mesh::address::{Address, CallError, Class, Rejection};
@@ -195,6 +196,7 @@ async fn lie(liar: &Liar) -> BTreeMap<String, String> {
     let own = Identity::found(&liar.pki.join("own"), &NodeId("b".into()), &Lifetimes::default(), SystemClock.now());
     let keys = own.expect("an authority of its own").keys().expect("with its key");
     lies.insert("an authority's key".into(), verdict(liar.call::<KeyCalls>(keys).await));
+    assert!(matches!(liar.call::<LostKeyCalls>(()).await, Ok(None)), "only a voter may fetch the CA key");
     for (what, command) in commands() {
         lies.insert(what.to_owned(), liar.command(command).await);
     }
