@@ -43,12 +43,8 @@ impl StartWait {
     /// The message beside [`Self::reason`].
     pub fn message(self) -> &'static str {
         match self {
-            Self::Confirmation => {
-                "the pod must not run twice, and the cluster has not yet confirmed that it still belongs to this node"
-            }
-            Self::OutOfService => {
-                "the pod must not run twice, and its node has the taint node.kubernetes.io/out-of-service"
-            }
+            Self::Confirmation => "the cluster has not yet confirmed that the pod still belongs to this node",
+            Self::OutOfService => "the node has the taint node.kubernetes.io/out-of-service",
             Self::Restore => {
                 "the node keeps the containers of its former store for up to an hour and starts no other pod; run \
                  `shoal restore FILE`, or discard them and their emptyDir volumes with `sudo shoal down` and start \
