@@ -71,6 +71,7 @@ fn print(report: &StatusReport, nodes: &[&NodeSummary], all_controllers: bool) {
     super::admission::print_status(&report.admission);
     directories::print(report);
     report.settings.iter().for_each(|notice| println!("Setting   {notice}"));
+    report.only_links.iter().for_each(|link| println!("Network   {link}"));
     report.audit.iter().for_each(|notice| println!("Audit     {notice}"));
     task_lines(&report.tasks).iter().for_each(|line| println!("{line}"));
     if !report.quorum.me.is_empty() {

@@ -7,8 +7,9 @@ use k8s_openapi::api::core::v1::Node;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::link_survey::only_links;
 use super::members::Members;
-use super::{admission_status, backups, manifests};
+use super::{admission_status, backups, host_addresses, manifests};
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
@@ -42,8 +43,8 @@ impl Members {
         let store = &self.quorum.store;
         let barrier = async { matches!(timeout(LOST_AFTER, store.barrier()).await, Ok(Ok(_))) };
         let admission = admission_status::collect(&self.mesh, self.quorum.voters().collect());
-        let (is_current, survey, mut quorum, admission) =
-            tokio::join!(barrier, store.survey(), self.quorum.report(), admission);
+        let (is_current, survey, mut quorum, admission, only_links) =
+            tokio::join!(barrier, store.survey(), self.quorum.report(), admission, only_links(&self.mesh, store));
         for replica in &mut quorum.replicas {
             let responded = |id| survey.others.iter().any(|one| one.replica.raft_id == id && one.end.is_some());
             replica.reachable = Some(replica.raft_id == store.raft_id() || responded(replica.raft_id));
@@ -51,6 +52,7 @@ impl Members {
         // A slow or full disk can fail the barrier here while the cluster has its quorum.
         let leader = confirmed_leader(&survey, &quorum.me);
         let contact = if is_current || leader.is_some() { QuorumContact::Confirmed } else { self.loss(&quorum) };
+        let detached = (leader.is_some() && !is_current) || is_outside(&survey);
         // The leader may have been elected while the probes were running.
         quorum.forget_leader();
         quorum.leader = leader.or_else(|| store.leader());
@@ -63,6 +65,8 @@ impl Members {
         let events = store.side_stats().into_iter().find(|side| side.resource == id::EVENTS);
         let report = StatusReport {
             contact,
+            detached,
+            missing_addresses: host_addresses::missing().iter().map(ToString::to_string).collect(),
             removed: self.is_revoked(),
             restoring: restore.is_some(),
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
@@ -82,6 +86,7 @@ impl Members {
             without_effect: cluster_admin::objects_without_effect(store),
             settings: shoal_plan::cluster::settings::notices(&snapshot),
             admission,
+            only_links,
             unavailable_apis: shoal_plan::aggregation::unavailable_apis(&snapshot),
             audit: self.cluster_config.audit_notices(),
             tasks: tasks::summaries(&self.world.tasks),
@@ -120,6 +125,14 @@ impl Members {
 fn confirmed_leader(survey: &ReplicaSurvey, me: &str) -> Option<String> {
     let other = survey.others.iter().find(|one| one.end.as_ref().is_some_and(|status| status.leads));
     other.map(|one| one.replica.node.clone()).or_else(|| survey.own.leads.then(|| me.to_owned()))
+}
+
+/// Whether the cluster has dropped this replica, or its leader lacks entries that were applied here. A read barrier passes
+/// in the second case, which follows a restore of the only voter.
+fn is_outside(survey: &ReplicaSurvey) -> bool {
+    let applied = survey.own.applied_id.map(|id| id.index);
+    let mut others = survey.others.iter().filter_map(|one| one.end.as_ref());
+    survey.removed_by.is_some() || others.any(|other| other.leads && other.last.map(|id| id.index) < applied)
 }
 
 /// All nodes but those whose object cannot be decoded, which the report lists as unreadable.

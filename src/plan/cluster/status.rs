@@ -38,6 +38,11 @@ pub struct StatusReport {
     pub contact: QuorumContact,
     /// Whether the responding node was removed from the cluster.
     pub removed: bool,
+    /// Whether the cluster has a leader whose writes the responding node does not receive.
+    pub detached: bool,
+    /// The responding node's addresses that its host no longer has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_addresses: Vec<String>,
     /// Whether a restore has started and not finished.
     pub restoring: bool,
     /// The namespace of that restore, if it is limited to one.
@@ -74,6 +79,9 @@ pub struct StatusReport {
     /// One line for each audit sink of the responding node that has dropped events.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit: Vec<String>,
+    /// The nodes that are the only link between two replicas.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub only_links: Vec<super::quorum::links::OnlyLink>,
     /// The supervised tasks of the responding node.
     pub tasks: Vec<TaskSummary>,
 }

@@ -1,16 +1,14 @@
 //! Addresses that change: the peers a member dials at its start, and a check of its own addresses.
 
-use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
+use crate::cluster::host_addresses;
 use crate::service::Service;
 use crate::supervisor::Child;
-use shoal_model::CollectTree as _;
 
 /// How long the lookup of a `--join` name may delay a member's start.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,30 +32,20 @@ pub async fn resolve(join: &[String]) -> Vec<SocketAddr> {
 
 /// The task `address-check`: logs a warning when one of `addresses` disappears from the machine.
 pub fn check_child(addresses: &[IpAddr]) -> Child {
-    // An address behind NAT was never the machine's own.
-    let own: BTreeSet<IpAddr> = addresses.iter().copied().filter(|address| is_local(*address)).collect_tree();
-    Service::child("address-check", move || {
-        let own = own.clone();
-        async move {
-            let mut missing = BTreeSet::new();
-            loop {
-                sleep(CHECK_INTERVAL).await;
-                for &address in &own {
-                    if is_local(address) {
-                        missing.remove(&address);
-                    } else if missing.insert(address) {
-                        tracing::warn!(
-                            %address,
-                            "this host no longer has the node's address; restart the node to use the new one, with \
-                             --join HOST:PORT if the other nodes have moved too"
-                        );
-                    }
-                }
+    host_addresses::record(addresses);
+    Service::child("address-check", move || async move {
+        let mut reported: Vec<IpAddr> = Vec::new();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let missing = host_addresses::missing();
+            for address in missing.iter().filter(|address| !reported.contains(address)) {
+                tracing::warn!(
+                    %address,
+                    "this host no longer has the node's address; restart the node to use the new one, with \
+                     --join HOST:PORT if the other nodes have moved too"
+                );
             }
+            reported = missing;
         }
     })
-}
-
-fn is_local(address: IpAddr) -> bool {
-    !UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }

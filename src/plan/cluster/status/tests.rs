@@ -32,7 +32,11 @@ fn a_cluster_without_a_loss_is_healthy_whatever_its_size() {
 
 #[test]
 fn each_problem_degrades_the_cluster_and_is_named() {
-    let cases: [(u64, fn(&mut StatusReport), &str); 16] = [
+    let cases: [(u64, fn(&mut StatusReport), &str); _] = [
+        (3, |r| r.members.extend([("dead".into(), 2)]), "dead members: 2; `shoal members` lists them"),
+        (3, |r| r.quorum.leader = None, "or the voters are slow"),
+        (3, |r| r.detached = true, "on the leader lists it"),
+        (1, |r| r.missing_addresses = vec!["192.0.2.1".into()], "if the other nodes have moved too"),
         (3, |r| r.quorum.replicas[2].reachable = Some(false), "voters down: n3; one more loss ends the quorum"),
         (5, |r| r.quorum.replicas[2].reachable = Some(false), "voters down: n3"),
         (
@@ -75,6 +79,8 @@ fn without_a_quorum_no_leader_is_named_and_the_advice_is_given() {
     let reasons = &report.verdict.reasons;
     assert!(reasons[0].starts_with("no quorum for 41 s") && reasons[1].ends_with("n2, n3"), "{reasons:?}");
     assert!(reasons[2].contains("shoal recover"), "{reasons:?}");
+    let moved = verdict(&StatusReport { missing_addresses: vec!["192.0.2.1".into()], ..report }).reasons.concat();
+    assert!(moved.contains("the node's address: 192.0.2.1") && !moved.contains("recover"), "{moved}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{QuorumContact, QuorumReport, RaftRole, StatusReport};
+use super::{QuorumContact, RaftRole, StatusReport};
 
 /// Maximum number of names in one reason.
 const MAX_NAMES: usize = 8;
@@ -42,7 +42,7 @@ pub fn verdict(report: &StatusReport) -> HealthVerdict {
     }
     if let QuorumContact::Lost { seconds } = report.contact {
         // The Node objects are stale without a quorum.
-        let reasons = [no_quorum(&report.quorum, seconds), local_problems(report)].concat();
+        let reasons = [no_quorum(report, seconds), local_problems(report)].concat();
         return HealthVerdict { health: ClusterHealth::NoQuorum, reasons };
     }
     let mut extensions = report.admission.problems();
@@ -55,8 +55,13 @@ pub fn verdict(report: &StatusReport) -> HealthVerdict {
     HealthVerdict { health, reasons }
 }
 
-fn no_quorum(quorum: &QuorumReport, seconds: u64) -> Vec<String> {
+fn no_quorum(report: &StatusReport, seconds: u64) -> Vec<String> {
+    let quorum = &report.quorum;
     let state = format!("no quorum for {seconds} s: writes are refused, running pods keep running");
+    if !report.missing_addresses.is_empty() {
+        // The other voters may be running, and `shoal recover` would split the cluster.
+        return vec![state];
+    }
     let down = quorum.voters_down();
     if quorum.failure_tolerance().is_some() {
         let advice = "a majority of the voters responds but has no leader: check their logs, disks and network";
@@ -79,9 +84,15 @@ fn quorum_problems(report: &StatusReport) -> Vec<String> {
     let standbys = quorum.replicas.iter().filter(|one| one.standing == RaftRole::Learner);
     let standbys_down = standbys.filter(|one| one.reachable == Some(false)).map(|one| one.node.as_str());
     let problems = [
-        (report.contact == QuorumContact::Unconfirmed)
+        (report.contact == QuorumContact::Unconfirmed || quorum.leader.is_none())
             .then(|| "no leader is confirmed: an election is in progress, or the voters are slow".to_owned()),
         listed("voters down", quorum.voters_down()).map(|down| down + at_risk),
+        report.detached.then(|| {
+            format!(
+                "node {} does not follow the leader: check its disk, and that `shoal members` on the leader lists it",
+                quorum.me
+            )
+        }),
         listed("standbys down", standbys_down),
         quorum.changing_voters.then(|| "the voters are being changed".to_owned()),
     ];
@@ -93,7 +104,11 @@ fn local_problems(report: &StatusReport) -> Vec<String> {
     let (quorum, me) = (&report.quorum, &report.quorum.me);
     let failing = report.tasks.iter().filter(|task| task.failing).map(|task| task.name.as_str());
     let is_cut_off = quorum.worker.as_ref().is_some_and(|worker| worker.follows.is_none());
+    let missing = report.missing_addresses.iter().map(String::as_str);
     let problems = [
+        listed(&format!("the host of {me} no longer has the node's address"), missing).map(|problem| {
+            problem + "; restore it, or restart the node, with --join HOST:PORT if the other nodes have moved too"
+        }),
         quorum.disk.full.then(|| format!("the disk of {me} is full")),
         listed(&format!("failing tasks on {me}"), failing),
         is_cut_off.then(|| format!("worker {me} receives no updates from a replica")),
@@ -109,6 +124,7 @@ fn cluster_problems(report: &StatusReport) -> Vec<String> {
     let pressed: Vec<String> = pressed.map(|node| format!("{} ({})", node.name, node.pressure.join(", "))).collect();
     let failing = quorum.actors.iter().filter(|actor| actor.failures.is_some_and(|failures| failures > 0));
     let is_registered = quorum.me.is_empty() || report.nodes.iter().any(|node| node.name == quorum.me);
+    let dead = report.members.get("dead").copied().unwrap_or_default();
     let unreadable = quorum.unreadable.count;
     let problems = [
         report.restoring.then(|| {
@@ -121,6 +137,8 @@ fn cluster_problems(report: &StatusReport) -> Vec<String> {
         report.backups.as_ref().and_then(|backups| backups.problem.clone()),
         failed_manifests(report),
         (!is_registered).then(|| format!("node {} has no Node object", quorum.me)),
+        // A dead member's Node stays Ready until the leader declares it.
+        (dead > not_ready.clone().count()).then(|| format!("dead members: {dead}; `shoal members` lists them")),
         listed("nodes not ready", not_ready),
         listed("nodes under pressure", pressed.iter().map(String::as_str)),
         listed("failing controllers", failing.map(|actor| actor.name.as_str())),
