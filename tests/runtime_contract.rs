@@ -11,6 +11,8 @@ pub mod cri;
 pub mod daemon;
 mod devices;
 mod downloads;
+#[cfg(test)]
+mod fencing;
 mod frozen;
 #[cfg(test)]
 mod handlers;
@@ -148,6 +150,7 @@ async fn containerd_keeps_the_contract() {
     let options = ContainerdOptions {
         socket: daemon.socket(),
         root: directory.path().join("data"),
+        run: directory.path().join("run"),
         log_binary: env!("CARGO_BIN_EXE_shoal").into(),
         sandboxes: Default::default(),
         cgroup_root: cgroup.clone().into(),

@@ -55,7 +55,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("controllers", &["procedure", "plan", "policy", "kube", "route", "model"]),
     ("store", &["fault", "world", "model"]),
     ("mesh", &["fault", "world", "model"]),
-    ("runtime", &["transfer", "node", "world", "model"]),
+    ("runtime", &["fault", "transfer", "node", "world", "model"]),
     ("view", &["store", "plan", "kube", "world", "model"]),
     ("edge", &["plan", "kube", "node", "route", "world", "model"]),
     ("registry", &["fault", "procedure", "view", "store", "plan", "policy", "kube", "cel", "world", "model"]),

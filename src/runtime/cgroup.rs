@@ -281,7 +281,7 @@ fn remove_one(group: &Path, all: &Path) -> io::Result<()> {
 }
 
 /// The group and all below it, each before those in it.
-fn below(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn below(directory: &Path) -> Vec<PathBuf> {
     let mut found = vec![directory.to_owned()];
     let mut looked_at = 0;
     while let Some(group) = found.get(looked_at) {

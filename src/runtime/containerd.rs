@@ -30,6 +30,7 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
+use super::fence::PodFence;
 use super::handlers::pause::kill_gvisor;
 use super::images::archive::{self, ImageParts};
 use super::images::registry::{Registries, Resolution};
@@ -53,6 +54,8 @@ pub struct ContainerdOptions {
     pub socket: PathBuf,
     /// A directory of ours: which pods are here, pipes of execs, downloads.
     pub root: PathBuf,
+    /// The node's run directory.
+    pub run: PathBuf,
     /// The program whose `log-pump` command writes logs; the running binary in a node.
     pub log_binary: PathBuf,
     /// Control group below the hierarchies' roots for all pods.
@@ -71,6 +74,7 @@ pub struct Containerd {
     api: Api,
     options: ContainerdOptions,
     pods: Pods,
+    fence: PodFence,
     groups: Arc<PodGroups>,
     host: HostFacts,
     assigner: Assigner,
@@ -96,6 +100,7 @@ impl Containerd {
         api.version().await?;
         api.make_namespace().await?;
         images::remove_unchecked(&api).await?;
+        let fence = PodFence::open(&options.run, &options.cgroup_root, &options.log_binary)?;
         let pods = Pods::open(&options.root)?;
         let host = oci::host::read(cgroup::is_v2());
         let known = pods.all()?.into_iter().filter_map(|uid| pods.get(&uid).ok()?);
@@ -105,7 +110,7 @@ impl Containerd {
         let groups = PodGroups::open(&options.cgroup_root, options.memory_bytes, host.processes, known)
             .map_err(|error| pods::system("create the parent cgroup of all pods", &error))?;
         let groups = Arc::new(groups);
-        Ok(Arc::new(Self { api, options, pods, groups, host, assigner, sandbox_locks: Default::default(), world }))
+        Ok(Arc::new(Self { api, options, pods, fence, groups, host, assigner, sandbox_locks: Default::default(), world }))
     }
 
     async fn ensure_sandbox_task(&self, sandbox: &PodRuntimeSpec) -> Result<(), Error> {
@@ -233,6 +238,7 @@ impl ContainerRuntime for Containerd {
             on_groups("remove a pod's cgroup", remove).await?;
         }
         self.assigner.release(pod_uid);
+        self.fence.forget(pod_uid)?;
         self.pods.remove(pod_uid)
     }
 
@@ -280,6 +286,7 @@ impl ContainerRuntime for Containerd {
             until: self.pods.held(&id.pod_uid)?,
             cgroup: fenced,
             streams: self.pods.streams(id)?,
+            renewed: self.fence.path_of(&id.pod_uid)?,
         };
         let now = self.world.clock.now();
         containers::start(&self.api, &container, &cgroup, (&self.options.log_binary, &output), now).await
@@ -332,7 +339,7 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn hold(&self, pod_uid: &str, until: Option<Duration>) -> Result<(), Error> {
-        self.pods.hold(pod_uid, until)
+        self.fence.hold(pod_uid, until, Box::pin(self.pods.hold(pod_uid, until))).await
     }
 
     async fn disk_usage(&self, pod_uid: &str) -> Result<BTreeMap<String, u64>, Error> {

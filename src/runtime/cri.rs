@@ -41,6 +41,7 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
 use crate::cgroup::pods::{PodGroups, PodUsage};
+use crate::fence::PodFence;
 use crate::images::archive::ImageParts;
 use crate::images::registry::Registries;
 use crate::logs::external::ExternalLog;
@@ -119,6 +120,7 @@ pub struct CriRuntime {
     containers: Containers,
     images: CriImages,
     sessions: StreamSessions,
+    fence: PodFence,
     /// The last profile that was read.
     profile: Mutex<Option<Arc<RuntimeProfile>>>,
     network: OnceLock<Arc<dyn PodNetwork>>,
@@ -183,6 +185,7 @@ impl CriRuntime {
             sandboxes: Sandboxes { client: client.clone(), owner, records, groups, cgroup_root },
             images: CriImages::new(client.clone(), options.registries.clone(), &root, options.settings.import_port),
             sessions: StreamSessions::new(client.clone()),
+            fence: PodFence::open(&options.run, &options.cgroup_root, &options.binary)?,
             profile: Mutex::default(),
             network: OnceLock::new(),
             options,
@@ -408,7 +411,8 @@ impl ContainerRuntime for CriRuntime {
     }
 
     async fn remove_sandbox(&self, pod_uid: &str) -> Result<(), Error> {
-        self.sandboxes.remove(pod_uid).await
+        self.sandboxes.remove(pod_uid).await?;
+        self.fence.forget(pod_uid)
     }
 
     async fn sandboxes(&self) -> Result<Vec<String>, Error> {
@@ -519,11 +523,14 @@ impl ContainerRuntime for CriRuntime {
     }
 
     async fn hold(&self, pod_uid: &str, until: Option<Duration>) -> Result<(), Error> {
-        self.sandboxes.records.set_deadline(pod_uid, until)?;
-        if until.is_none() {
-            return Ok(());
-        }
-        guard::ensure(&self.options.binary, &self.sandboxes.records, &self.sandboxes.cgroup_root).await
+        let copy = async {
+            self.sandboxes.records.set_deadline(pod_uid, until)?;
+            if until.is_none() {
+                return Ok(());
+            }
+            guard::ensure(&self.options.binary, &self.sandboxes.records, &self.sandboxes.cgroup_root).await
+        };
+        self.fence.hold(pod_uid, until, Box::pin(copy)).await
     }
 
     async fn disk_usage(&self, pod_uid: &str) -> Result<BTreeMap<String, u64>, Error> {

@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 
 use super::assignment::{Assigner, SandboxSettings};
 use super::cgroup::pods::{PodGroups, PodUsage, usage_of};
+use super::fence::PodFence;
 use super::images::archive::ImageParts;
 use super::images::registry::{Registries, Resolution};
 use super::images::store::ImageStore;
@@ -75,6 +76,7 @@ pub struct Embedded {
     registries: Arc<Registries>,
     /// When what runs of a pod is killed, by its uid; of pods that must not run twice only.
     held: Mutex<BTreeMap<String, Duration>>,
+    fence: PodFence,
     world: World,
 }
 
@@ -92,8 +94,9 @@ const QUESTIONS: usize = 32;
 impl Embedded {
     /// Opens what is at `options`, and takes up the pods that run there.
     pub fn open(options: EmbeddedOptions, world: World) -> Result<Arc<dyn ContainerRuntime>, Error> {
-        let images = Arc::new(ImageStore::open(&options.root.join("images"))?);
+        let fence = PodFence::open(&options.run, &options.cgroup_root, &options.shim_binary)?;
         let layout = Layout::open(&options.root, &options.run)?;
+        let images = Arc::new(ImageStore::open_in_use(&options.root.join("images"), &layout.used_images()?)?);
         layout.retire_layers(&options.root.join("images"))?;
         let binary = options.shim_binary.clone();
         let zygote = zygote::Zygote::new(options.shim_binary, options.cgroup_root.join("shims"));
@@ -105,7 +108,9 @@ impl Embedded {
             .map_err(|error| layout::system("create the parent cgroup of all pods", &error))?;
         let groups = Arc::new(groups);
         let held = Mutex::default();
-        Ok(Arc::new(Self { layout, images, binary, zygote, cgroup_root, groups, host, assigner, registries, held, world }))
+        let runtime =
+            Self { layout, images, binary, zygote, cgroup_root, groups, host, assigner, registries, held, fence, world };
+        Ok(Arc::new(runtime))
     }
 
     /// The shim of `sandbox` is gone, but not what it has started: that would run unseen for ever.
@@ -271,7 +276,8 @@ impl ContainerRuntime for Embedded {
             }
             pod.remove()
         })
-        .await
+        .await?;
+        self.fence.forget(pod_uid)
     }
 
     async fn sandboxes(&self) -> Result<Vec<String>, Error> {
@@ -424,10 +430,15 @@ impl ContainerRuntime for Embedded {
         }
         let within_ms = until.map(|until| millis(&until.saturating_sub(self.uptime())));
         let request = Request::Hold { within_ms, until_ms: until.as_ref().map(millis) };
-        match self.ask_within(ANSWERS_WITHIN, pod_uid, &request).await? {
-            Some(Reply::Done) | None => Ok(()),
-            Some(other) => Err(unexpected(&other)),
-        }
+        let copy = async {
+            // The fence limits the wait for a renewal.
+            let patience = if until.is_some() { ENDS_WITHIN } else { ANSWERS_WITHIN };
+            match self.ask_within(patience, pod_uid, &request).await? {
+                Some(Reply::Done) | None => Ok(()),
+                Some(other) => Err(unexpected(&other)),
+            }
+        };
+        self.fence.hold(pod_uid, until, Box::pin(copy)).await
     }
 
     async fn disk_usage(&self, pod_uid: &str) -> Result<BTreeMap<String, u64>, Error> {

@@ -18,6 +18,7 @@ pub mod devices;
 pub mod dra;
 pub mod embedded;
 pub mod error;
+mod fence;
 mod grpc;
 mod gvisor;
 pub mod handlers;
@@ -70,6 +71,7 @@ pub fn hidden_command(args: &[OsString]) -> Option<ExitCode> {
         "shim" => Some(shim::main(rest)),
         "log-pump" => Some(logs::pump::main(rest)),
         "freeze-guard" => Some(volume::freeze::guard_main()),
+        fence::guard::COMMAND => Some(fence::guard::main(rest)),
         "pause" => Some(pause::main(rest)),
         "cri" => Some(cri::command::main(rest)),
         "runsc" => Some(gvisor::main(rest)),

@@ -16,7 +16,7 @@ use crate::userns::{self, UserNamespace};
 use crate::{Error, cgroup, mounts};
 
 /// Its group below the pod's: no container's, whose groups have a dot in their names.
-const GROUP: &str = "pause";
+pub const GROUP: &str = "pause";
 /// Its user and group, as in Kubernetes.
 const USER: u32 = 65_535;
 

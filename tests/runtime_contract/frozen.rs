@@ -14,7 +14,7 @@ fn group(bed: &Bed, spec: &ContainerSpec) -> PathBuf {
     bed.cgroup_of(spec)
 }
 
-fn freeze(group: &Path) {
+pub fn freeze(group: &Path) {
     let (root, file, value) =
         if cgroup::is_v2() { ("", "cgroup.freeze", "1") } else { ("freezer", "freezer.state", "FROZEN") };
     let directory = Path::new("/sys/fs/cgroup").join(root).join(group);

@@ -29,7 +29,7 @@ const CRUN: &str =
     "exec unshare -m --propagation slave sh -c 'umount /sys/fs/cgroup/unified 2>/dev/null; exec crun \"$@\"' - \"$@\"";
 
 /// The programs run in the pod's own network namespace, which is removed when this is dropped.
-struct Namespaces(PathBuf);
+pub struct Namespaces(PathBuf);
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
@@ -60,16 +60,7 @@ async fn run(daemon: Option<&daemon::Containerd>, handlers: &[&str]) {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path().to_owned();
     let group = format!("shoal-test-h{}{}", std::process::id(), root.file_name().unwrap().display());
-    let entry = |handler: &str, file: &str, script: &str| {
-        let file = root.join(file);
-        fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
-        format!("{handler}={}", file.display())
-    };
-    let shim = "shim=io.containerd.runc.v2".to_owned();
-    let missing = "missing=io.containerd.missing.v2".to_owned();
-    let entries = [entry("external", "crun-script", CRUN), entry("hostinet", "runsc-script", RUNSC), shim, missing];
-    let table = HandlerTable::parse(&entries).unwrap();
+    let table = table(&root);
     let socket = daemon.map(daemon::Containerd::socket);
     let options = embedded_options(&root, &group);
     let without_table = || open(options.clone(), socket.clone(), HandlerTable::default());
@@ -104,7 +95,25 @@ async fn run(daemon: Option<&daemon::Containerd>, handlers: &[&str]) {
     assert_eq!(shoal::runtime::mounts::below(&root).unwrap(), Vec::<PathBuf>::new());
 }
 
-async fn open(options: EmbeddedOptions, socket: Option<PathBuf>, handlers: HandlerTable) -> Arc<dyn ContainerRuntime> {
+/// The handlers of the tests, whose scripts are written to `root`.
+pub fn table(root: &Path) -> HandlerTable {
+    let entry = |handler: &str, file: &str, script: &str| {
+        let file = root.join(file);
+        fs::write(&file, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+        format!("{handler}={}", file.display())
+    };
+    let shim = "shim=io.containerd.runc.v2".to_owned();
+    let missing = "missing=io.containerd.missing.v2".to_owned();
+    let entries = [entry("external", "crun-script", CRUN), entry("hostinet", "runsc-script", RUNSC), shim, missing];
+    HandlerTable::parse(&entries).unwrap()
+}
+
+pub async fn open(
+    options: EmbeddedOptions,
+    socket: Option<PathBuf>,
+    handlers: HandlerTable,
+) -> Arc<dyn ContainerRuntime> {
     let sandboxes = SandboxSettings { handlers, selinux: false };
     let Some(socket) = socket else {
         return Embedded::open(EmbeddedOptions { sandboxes, ..options }, world()).unwrap();
@@ -112,6 +121,7 @@ async fn open(options: EmbeddedOptions, socket: Option<PathBuf>, handlers: Handl
     let options = ContainerdOptions {
         socket,
         root: options.root,
+        run: options.run,
         log_binary: options.shim_binary,
         cgroup_root: options.cgroup_root,
         memory_bytes: 0,
@@ -255,7 +265,7 @@ async fn sandbox_ends(bed: &Bed, handler: &str) {
     tokio::time::timeout(PATIENCE, emptied).await.expect("the sandbox is killed too");
 }
 
-fn namespaces(directory: &Path) -> Namespaces {
+pub fn namespaces(directory: &Path) -> Namespaces {
     fs::create_dir(directory).unwrap();
     let create = || {
         let kinds = [NamespaceKind::Net, NamespaceKind::Ipc, NamespaceKind::Uts];
@@ -273,7 +283,7 @@ fn uid(bed: &Bed, handler: &str) -> String {
     format!("{handler}-{}-{}", bed.runtime.name(), std::process::id())
 }
 
-fn container(bed: &Bed, handler: &str, name: &str, attempt: u32, script: &str) -> ContainerSpec {
+pub fn container(bed: &Bed, handler: &str, name: &str, attempt: u32, script: &str) -> ContainerSpec {
     let mut spec = shell(bed, &uid(bed, handler), script);
     name.clone_into(&mut spec.id.container);
     spec.id.attempt = attempt;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 /// The parents of pod cgroups below the node's root, by QoS class.
-const CLASSES: [&str; 3] = ["", "burstable", "besteffort"];
+pub const CLASSES: [&str; 3] = ["", "burstable", "besteffort"];
 
 /// The directory of a pod's cgroup in the hierarchy that has the freezer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

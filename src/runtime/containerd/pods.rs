@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngCore as _;
@@ -13,6 +14,7 @@ use crate::logs::pump;
 use crate::{ContainerId, Error, PodRuntimeSpec};
 use crate::{directory, temporary::Temporary};
 use shoal_world::entropy::Entropy;
+use shoal_world::task::spawn_blocking;
 
 /// Extension of a pod's file while it is written.
 const DRAFT: &str = "new";
@@ -20,6 +22,8 @@ const DRAFT: &str = "new";
 /// The pods.
 pub(super) struct Pods {
     directory: PathBuf,
+    /// Keeps the writes of deadlines in order, and lets a hung disk block only one thread.
+    writing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Pods {
@@ -29,7 +33,7 @@ impl Pods {
         let scratch = root.join("containerd/scratch");
         directory::remove(&scratch).map_err(|error| system("clean up", &error))?;
         make(&directory).and_then(|()| make(&scratch)).map_err(|error| system("create directories", &error))?;
-        Ok(Self { directory })
+        Ok(Self { directory, writing: Arc::default() })
     }
 
     pub(super) fn put(&self, spec: &PodRuntimeSpec) -> Result<(), Error> {
@@ -44,19 +48,25 @@ impl Pods {
 
     pub(super) fn get(&self, uid: &str) -> Result<Option<PodRuntimeSpec>, Error> {
         match fs::read(self.path(uid)?) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|e| system("read a pod's file", &e.into())),
+            // The file is not synced, so a power loss can truncate it. The node then creates the sandbox again.
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(system("read a pod's file", &error)),
         }
     }
 
     /// Writes down when the pod's containers are killed; the programs that write their logs do it.
-    pub(super) fn hold(&self, uid: &str, until: Option<Duration>) -> Result<(), Error> {
+    pub(super) async fn hold(&self, uid: &str, until: Option<Duration>) -> Result<(), Error> {
         let path = self.held(uid)?;
-        let written = match until {
-            Some(until) => fs::write(&path, pump::written(until)),
-            None => unlink(&path),
+        let turn = Arc::clone(&self.writing).lock_owned().await;
+        let write = move || {
+            let _turn = turn;
+            match until {
+                Some(until) => fs::write(&path, pump::written(until)),
+                None => unlink(&path),
+            }
         };
+        let written = spawn_blocking(write).await.map_err(|error| Error::System(error.to_string()))?;
         written.map_err(|error| system("record a pod's deadline", &error))
     }
 
@@ -92,7 +102,7 @@ impl Pods {
     pub(super) fn remove(&self, uid: &str) -> Result<(), Error> {
         directory::remove(&self.directory.join(name_of_pod(uid)?))
             .map_err(|error| system("remove a pod's streams", &error))?;
-        self.hold(uid, None)?;
+        unlink(&self.held(uid)?).map_err(|error| system("remove a pod's deadline", &error))?;
         let path = self.path(uid)?;
         unlink(&path.with_extension(DRAFT))
             .and_then(|()| unlink(&path))
@@ -132,4 +142,20 @@ fn make(directory: &Path) -> io::Result<()> {
 
 pub(super) fn system(what: &str, error: &io::Error) -> Error {
     Error::System(format!("cannot {what}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_record_is_a_lost_sandbox_that_can_be_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let pods = Pods::open(root.path()).unwrap();
+        fs::write(pods.path("a").unwrap(), "{").unwrap();
+        assert!(pods.get("a").unwrap().is_none());
+        assert_eq!(pods.all().unwrap(), ["a"]);
+        pods.remove("a").unwrap();
+        assert!(pods.all().unwrap().is_empty());
+    }
 }

@@ -26,7 +26,11 @@ impl ImageNames {
     pub fn read(&self) -> Result<NameTable, Error> {
         let failed = |error: &dyn std::fmt::Display| io_failure(&format!("read {}", self.path.display()), error);
         match fs::read(&self.path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| failed(&error)),
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
+                failed(&format!(
+                    "{error}. Remove that file and repeat `shoal image import`; only the names of imported images are lost"
+                ))
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(NameTable::new()),
             Err(error) => Err(failed(&error)),
         }
@@ -50,5 +54,22 @@ impl ImageNames {
         file.write_all(&serde_json::to_vec(table)?)?;
         file.sync_all()?;
         fs::rename(draft, &self.path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_file_is_named_with_a_remedy_that_works() {
+        let root = tempfile::tempdir().unwrap();
+        let names = ImageNames::new(root.path().join("names.json"));
+        fs::write(&names.path, "{").unwrap();
+        let message = names.read().unwrap_err().to_string();
+        assert!(message.contains("names.json") && message.contains("Remove that file"), "{message}");
+        fs::remove_file(&names.path).unwrap();
+        names.update(|table| drop(table.insert("a".into(), "b".into()))).unwrap();
+        assert_eq!(names.read().unwrap().len(), 1);
     }
 }

@@ -75,6 +75,18 @@ impl Layout {
         Ok(None)
     }
 
+    /// The IDs of the images that containers use, as root file systems or as volumes.
+    pub(super) fn used_images(&self) -> Result<Vec<String>, Error> {
+        let mut images = Vec::new();
+        for uid in self.pods()? {
+            for Prepared { spec, .. } in self.pod(&uid)?.containers()? {
+                images.extend(spec.mounts.into_iter().filter_map(|mount| Some(mount.image?.image_id)));
+                images.push(spec.image_id);
+            }
+        }
+        Ok(images)
+    }
+
     /// Removes what the image store did not migrate from commit 6565fc9, once no container of that release is left.
     pub(super) fn retire_layers(&self, images: &Path) -> Result<(), Error> {
         let old = images.join("layers");

@@ -44,6 +44,8 @@ pub struct ImageStore {
     root: PathBuf,
     index: Mutex<Index>,
     holds: Holds,
+    /// Entries of the layer directory that containers may use although the index has lost their image.
+    unindexed: Vec<PathBuf>,
     next_temporary: AtomicU64,
 }
 
@@ -103,19 +105,29 @@ pub struct Origin<'a> {
 impl ImageStore {
     /// Opens the store, and removes what a crash has left.
     pub fn open(root: &Path) -> Result<Self, Error> {
+        Self::open_in_use(root, &[])
+    }
+
+    /// Like [`Self::open`]. If the index lacks one of the images that containers use, layers without an image are kept.
+    pub fn open_in_use(root: &Path, used_images: &[String]) -> Result<Self, Error> {
         let make = |name: &str| fs::DirBuilder::new().recursive(true).mode(0o700).create(root.join(name));
         let index = make(LAYERS)
             .and_then(|()| directory::remove(&root.join("temporary")))
             .and_then(|()| make("temporary"))
             .and_then(|()| read_index(root))
             .map_err(|error| system("open the image store", &error))?;
-        let store = Self {
+        let mut store = Self {
             root: root.to_owned(),
             index: Mutex::new(index),
             holds: Holds::default(),
+            unindexed: Vec::new(),
             next_temporary: AtomicU64::new(0),
         };
         store.migrate()?;
+        if used_images.iter().any(|id| store.find(id).is_none()) {
+            let garbage = store.garbage(&mut store.index.lock());
+            store.unindexed = garbage.map_err(|error| system("list layers", &error))?;
+        }
         store.collect_garbage(&mut store.index.lock()).map_err(|error| system("clean the image store", &error))?;
         Ok(store)
     }
@@ -169,7 +181,7 @@ impl ImageStore {
     pub fn hold(&self, layer: LayerId, source: impl Read, origin: Option<Origin<'_>>) -> io::Result<LayerHold> {
         let held = self.holds.hold(layer);
         let is_here = self.index.lock().layers.contains_key(&layer);
-        let size_bytes = if is_here {
+        let size_bytes = if is_here && !self.is_damaged(layer) {
             layer.must_be(layer::identify(source)?)?;
             None
         } else {
@@ -188,6 +200,9 @@ impl ImageStore {
     /// whoever asks now is for the caller to find out.
     pub fn delivered(&self, layer: LayerId, origin: Origin<'_>) -> Option<LayerHold> {
         let held = self.holds.hold(layer);
+        if self.is_damaged(layer) {
+            return None;
+        }
         let index = self.index.lock();
         let known = &index.layers.get(&layer)?.delivered;
         known.contains(&(origin.registry.to_owned(), origin.archive)).then_some(held)
@@ -273,6 +288,13 @@ impl ImageStore {
     /// Removes layers that no image has and nobody holds. Running containers keep theirs: callers do not remove images in
     /// use.
     fn collect_garbage(&self, index: &mut Index) -> io::Result<()> {
+        let garbage = self.garbage(index)?;
+        garbage.iter().filter(|path| !self.unindexed.contains(path)).try_for_each(|path| directory::remove(path))
+    }
+
+    /// Drops unused layers from `index`, and returns the entries of the layer directory that it no longer names.
+    fn garbage(&self, index: &mut Index) -> io::Result<Vec<PathBuf>> {
+        let mut garbage = Vec::new();
         let used = index.images.values().flat_map(|record| record.layers.iter().copied());
         let used: BTreeSet<LayerId> = used.chain(self.holds.layers()).collect_tree();
         index.layers.retain(|layer, _| used.contains(layer));
@@ -280,17 +302,23 @@ impl ImageStore {
         for entry in fs::read_dir(self.root.join(LAYERS))? {
             let entry = entry?;
             if entry.file_name().to_str().is_none_or(|name| !names.contains(name)) {
-                directory::remove(&entry.path())?;
+                garbage.push(entry.path());
             }
         }
-        Ok(())
+        Ok(garbage)
     }
 }
 
 /// Reads the index. An image whose layers are not all there is forgotten, and fetched again when it is needed.
 fn read_index(root: &Path) -> io::Result<Index> {
     let mut index: Index = match fs::read(root.join(INDEX)) {
-        Ok(bytes) => serde_json::from_slice(&bytes)?,
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
+            io::Error::other(format!(
+                "{} is corrupt: {error}. Remove that file and try again. The node then loses its images: it pulls them \
+                 again, but you must repeat `shoal image import`. Running containers and volumes are kept",
+                root.join(INDEX).display()
+            ))
+        })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => Index::default(),
         Err(error) => return Err(error),
     };

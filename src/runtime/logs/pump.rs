@@ -46,12 +46,15 @@ pub struct Pumped {
     pub cgroup: PathBuf,
     /// Directory of the socket for clients, and of the named pipes.
     pub streams: PathBuf,
+    /// The deadline in the run directory, which is renewed even if a write of `until` hangs.
+    pub renewed: PathBuf,
 }
 
 impl Pumped {
     /// As one word: containerd gives no more in a known order.
     pub fn to_word(&self) -> OsString {
-        [&self.log, &self.until, &self.cgroup, &self.streams].map(|path| path.as_os_str()).join(OsStr::new("\n"))
+        let paths = [&self.log, &self.until, &self.cgroup, &self.streams, &self.renewed];
+        paths.map(|path| path.as_os_str()).join(OsStr::new("\n"))
     }
 
     fn read(word: &OsStr) -> Option<Self> {
@@ -61,6 +64,7 @@ impl Pumped {
             until: paths.next()?,
             cgroup: paths.next()?,
             streams: paths.next().unwrap_or_default(),
+            renewed: paths.next().unwrap_or_default(),
         })
     }
 
@@ -69,6 +73,7 @@ impl Pumped {
         let Some(until) = std::fs::read(&self.until).ok().and_then(|bytes| read_time(&bytes)) else {
             return LOOK_EVERY.1;
         };
+        let until = until.max(crate::fence::deadlines::read(&self.renewed).unwrap_or_default());
         let left = until.saturating_sub(uptime());
         if left.is_zero() {
             cgroup::kill_everything(&self.cgroup);

@@ -89,7 +89,7 @@ fn was_run_directory(run: &Path) -> bool {
 
 fn is_own_name(name: &str) -> bool {
     DIRECTORIES.contains(&name)
-        || ["balancer-addresses", "control.sock", "cri", "down-requested", "ns.next"].contains(&name)
+        || ["balancer-addresses", "control.sock", "cri", "down-requested", "fence", "ns.next"].contains(&name)
         || name.starts_with("edge.")
 }
 

@@ -122,8 +122,11 @@ impl Pod {
             }
             self.settle();
             if self.held.is_some_and(|until| until <= uptime()) {
-                self.held = None;
-                self.kill_all();
+                // A renewal may not have arrived while a log write blocked this thread.
+                self.held = crate::fence::deadlines::read_from_shim().filter(|until| *until > uptime());
+                if self.held.is_none() {
+                    self.kill_all();
+                }
             }
             if self.launches.is_empty() {
                 self.strays.clear();

@@ -50,7 +50,8 @@ fn a_start_that_was_cut_off_leaves_no_snapshot_and_no_log_pump() {
     let streams = node.data.path();
     run(Command::new("mkfifo").args(pump::FIFOS).current_dir(streams));
     let [log, until_file, cgroup] = ["pumped", "until", "none"].map(|name| streams.join(name));
-    let word = pump::Pumped { log, until: until_file, cgroup, streams: streams.to_owned() }.to_word();
+    let renewed = Default::default();
+    let word = pump::Pumped { log, until: until_file, cgroup, streams: streams.to_owned(), renewed }.to_word();
     run(Command::new(env!("CARGO_BIN_EXE_shoal")).arg("log-pump").arg(word).arg(pump::FROM_FIFOS));
 
     node.kubectl(&["delete", "pod", "one", "--timeout=90s"]);

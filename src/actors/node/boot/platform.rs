@@ -171,6 +171,7 @@ fn containerd_options(settings: &NodeSettings) -> ContainerdOptions {
     ContainerdOptions {
         socket: settings.containerd_socket.clone(),
         root: settings.data.join("runtime"),
+        run: settings.run.clone(),
         log_binary: this_binary(),
         sandboxes: settings.sandboxes.clone(),
         cgroup_root: cgroup_root(settings).into(),

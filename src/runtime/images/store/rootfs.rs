@@ -56,7 +56,7 @@ impl ImageStore {
 
     /// Moves an unpacked layer into the store. The caller syncs the file system.
     pub(super) fn publish_layer(&self, layer: LayerId, directory: &Path, found: &LayerDependencies) -> io::Result<()> {
-        if self.layer_path(layer).exists() {
+        if self.layer_path(layer).exists() && !self.is_damaged(layer) {
             return Ok(());
         }
         let draft = directory.with_extension("json");
@@ -65,9 +65,18 @@ impl ImageStore {
         publish(directory, &self.layer_path(layer))
     }
 
+    /// Whether the layer must be unpacked again, because the record of its dependencies is unreadable.
+    pub(super) fn is_damaged(&self, layer: LayerId) -> bool {
+        self.root.join(LAYERS).join(dependencies_name(layer)).exists() && self.dependencies(layer).is_err()
+    }
+
     fn dependencies(&self, layer: LayerId) -> io::Result<LayerDependencies> {
-        match fs::read(self.root.join(LAYERS).join(dependencies_name(layer))) {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+        let path = self.root.join(LAYERS).join(dependencies_name(layer));
+        match fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
+                let remedy = "pull or import the image again";
+                io::Error::other(format!("{} is corrupt: {error}; {remedy}", path.display()))
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => LayerDependencies::infer(&self.layer_path(layer)),
             Err(error) => Err(error),
         }

@@ -138,6 +138,37 @@ fn what_is_on_disk_is_found_again_and_what_is_not_is_forgotten() {
     assert_eq!(ImageStore::open(&root).unwrap().find("a.local/b:1"), None, "it can be fetched again");
 }
 
+#[test]
+fn remedy_for_a_truncated_index_keeps_the_layers_of_containers() {
+    let mut bed = bed();
+    let layer = tar("x");
+    let record = bed.import(&[id(&layer).to_string()], &[&layer]).unwrap().remove(0);
+    let root = bed.directory.path().join("images");
+    fs::write(root.join(INDEX), "{").unwrap();
+    let message = ImageStore::open(&root).err().unwrap().to_string();
+    assert!(message.contains(root.join(INDEX).to_str().unwrap()) && message.contains("Remove that file"), "{message}");
+    fs::remove_file(root.join(INDEX)).unwrap();
+    for _restart in 0..2 {
+        bed.store = ImageStore::open_in_use(&root, &[record.id.to_string()]).unwrap();
+        bed.import(&[id(&tar("y")).to_string()], &[&tar("y")]).unwrap();
+        bed.store.remove("a.local/b:1").unwrap();
+        assert_eq!(bed.files(), entries(&layer, Some(&record)));
+    }
+    ImageStore::open(&root).unwrap();
+    assert!(bed.files().is_empty(), "no container uses them any more");
+}
+
+#[test]
+fn truncated_layer_record_is_rebuilt_for_the_next_image() {
+    let bed = bed();
+    let (base, top) = (tar("x"), tar("y"));
+    bed.import(&[id(&base).to_string()], &[&base]).unwrap();
+    fs::write(bed.store.root.join(LAYERS).join(format!("{}.json", id(&base).0.hex())), "{").unwrap();
+    assert!(bed.store.is_damaged(id(&base)));
+    bed.import(&[id(&base).to_string(), id(&top).to_string()], &[&base, &top]).unwrap();
+    assert!(!bed.store.is_damaged(id(&base)));
+}
+
 /// A copy of a mounted loop file has what has reached the device, as a disk has after a loss of power.
 #[test]
 fn an_image_that_was_imported_is_whole_after_a_loss_of_power() {
