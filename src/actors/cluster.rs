@@ -25,6 +25,7 @@ pub mod commands;
 pub mod counts;
 pub mod feed;
 pub mod front_proxy;
+pub mod host_addresses;
 pub mod join_endpoint;
 mod key_tenure;
 pub mod keys;
