@@ -1,6 +1,10 @@
 //! Checks of the text that users read: messages, CLI help and the manual use standard terms, and the pages that quote the
 //! source agree with it.
 
+#[cfg(test)]
+#[path = "advice.rs"]
+mod advice;
+
 use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;

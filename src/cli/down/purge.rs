@@ -18,6 +18,7 @@ const OWN_ENTRIES: &[&str] = &[
     "agent.revision",
     "audit",
     "cluster-settings.json",
+    "contacts.json",
     "container-logs",
     "controller-crash",
     "controller-crashes.json",
@@ -45,6 +46,8 @@ const OWN_ENTRIES: &[&str] = &[
     "pod-resources",
     "pods",
     "rejoin",
+    "reset",
+    "resetting",
     "run",
     "runtime",
     "runtime.kind",
@@ -57,7 +60,7 @@ const OWN_ENTRIES: &[&str] = &[
     crate::install::unit::RECORD,
     VOLUMES,
 ];
-const OWN_PREFIXES: &[&str] = &["store.removed-", "store.next-"];
+const OWN_PREFIXES: &[&str] = &["store.removed-", "store.next-", "membership.removed-"];
 /// The directories in which administrators put input for the node.
 const INPUTS: &[&str] = &["images", "manifests", "seccomp", "static-pods"];
 const VOLUMES: &str = "volumes";

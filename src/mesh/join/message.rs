@@ -121,6 +121,9 @@ pub struct Admission {
     pub network: ClusterNetwork,
     /// Where others are, by name; at most 64.
     pub peers: Vec<(NodeId, Vec<SocketAddr>)>,
+    /// Which of the clusters under this CA it has joined.
+    #[serde(default)]
+    pub founding: u64,
 }
 
 /// The cluster's ranges and names.
