@@ -14,6 +14,7 @@ use super::client::{self, Session};
 use super::failure::{FAILED, Failure};
 use super::{actors, logging};
 use crate::terminal::escape;
+use shoal_actors::node::standing::out::OutRecord;
 use shoal_plan::cluster::status::{ClusterHealth, HealthVerdict, NodeSummary, StatusReport, TaskSummary};
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -27,7 +28,10 @@ const RED: u8 = 31;
 pub fn run(flags: &StatusFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let endpoint = match client::own_node_first(&flags.client)? {
-            Some(node) => NodeEndpoint::Socket(node.run),
+            Some(node) => match OutRecord::load(&node.data) {
+                Some(record) => return print_out(&record.report(&node.name), flags),
+                None => NodeEndpoint::Socket(node.run),
+            },
             None => NodeEndpoint::Api(Session::open(&flags.client).await?),
         };
         let report = endpoint.status().await?;
@@ -46,6 +50,15 @@ pub fn run(flags: &StatusFlags) -> Result<ExitCode, Failure> {
             _ => FAILED,
         }))
     })
+}
+
+/// A node that is out of its cluster has only a verdict.
+fn print_out(report: &StatusReport, flags: &StatusFlags) -> Result<ExitCode, Failure> {
+    match flags.output {
+        Some(_) => std::println!("{}", serde_json::to_string_pretty(report)?),
+        None => print_verdict(&report.verdict),
+    }
+    Ok(ExitCode::from(if flags.output.is_some() && !flags.check { 0 } else { FAILED }))
 }
 
 fn print(report: &StatusReport, nodes: &[&NodeSummary], all_controllers: bool) {

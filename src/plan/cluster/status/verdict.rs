@@ -35,7 +35,7 @@ pub fn verdict(report: &StatusReport) -> HealthVerdict {
         // A removed node reaches no quorum either, but `shoal recover` would split the cluster.
         let reason = format!(
             "node {} was removed from the cluster; `shoal down` stops its containers, \
-             and it can join again after `shoal down --purge`",
+             and it can join again after `shoal down --reset`, which keeps its local volumes",
             report.quorum.me
         );
         return HealthVerdict { health: ClusterHealth::Degraded, reasons: vec![reason] };
