@@ -55,6 +55,8 @@ pub fn prepare(run: &Path, data: &Path) -> io::Result<()> {
 pub fn release(run: &Path, data: &Path) -> io::Result<()> {
     let run = resolve(run)?;
     DIRECTORIES.iter().try_for_each(|name| detach_below(&run.join(name)))?;
+    // `shoal down` creates it even without a tmpfs, and release 0.2.0 would then refuse the directory.
+    let _ = fs::remove_dir(run.join("fence"));
     let table = MountTable::read()?;
     let Some(mount) = table.at(&run).filter(|mount| mount.file_system == "tmpfs") else { return Ok(()) };
     // Version 0.1.0 did not mark its tmpfs; it is recognized at the default location only.
