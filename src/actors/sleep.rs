@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::autoscaling::host::{AutoscalerHost, FollowedObjects, HostTerm};
 use crate::network::hold::calls::{ActivityCalls, WakeCalls};
 use crate::supervisor::Child;
-use shoal_controllers::sleep::{ClusterActivity, FOLLOWS, SleepPlanner};
+use shoal_controllers::sleep::{ClusterActivity, FOLLOWS, FOLLOWS_WHILE_POLLING, SleepPlanner};
 use shoal_fault::fault;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{Address, CallError, Rejection};
@@ -63,6 +63,8 @@ struct SleepLoop {
     retries: BTreeMap<ObjectKey, (Instant, Duration)>,
     poll: Option<BoxFuture<'static, ClusterActivity>>,
     polled_at: Instant,
+    /// Keeps further objects in the cache from the first poll on. Their changes cause no plan.
+    cached: Vec<FollowedObjects>,
 }
 
 /// The task `autoscaling/sleep` of a node of a mesh.
@@ -83,6 +85,7 @@ pub fn child(host: &Arc<AutoscalerHost>, nodes: Arc<dyn ActivitySource>, demands
             retries: BTreeMap::new(),
             poll: None,
             polled_at: Instant::now(),
+            cached: Vec::new(),
         };
         state.run().boxed()
     };
@@ -132,6 +135,11 @@ impl SleepLoop {
         self.execute(plan.commands).await;
         let mut poll_at = plan.poll_every.filter(|_| self.poll.is_none()).map(|every| self.polled_at + every);
         if poll_at.take_if(|at| *at <= Instant::now()).is_some() {
+            for follows in FOLLOWS_WHILE_POLLING.into_iter().skip(self.cached.len()) {
+                let objects = self.term.follow(follows);
+                while !objects.changed().await.everything {}
+                self.cached.push(objects);
+            }
             self.polled_at = Instant::now();
             self.poll = Some(poll(Arc::clone(&self.term), Arc::clone(&self.nodes)).boxed());
         }
@@ -226,10 +234,15 @@ async fn poll(term: Arc<HostTerm>, source: Arc<dyn ActivitySource>) -> ClusterAc
 impl ActivitySource for Mesh {
     async fn activity(&self, node: &str, revision: Revision) -> Result<NodeActivity, String> {
         let to = Address::new(&NodeId(node.into()), ActivityCalls::ACTOR);
-        self.call_while_alive::<ActivityCalls>(&to, revision, POLL_TIMEOUT).await.map_err(|error| match error {
+        let answer = self.call_while_alive::<ActivityCalls>(&to, revision, POLL_TIMEOUT).await;
+        let report = answer.map_err(|error| match error {
             CallError::Refused(Rejection::UnknownActor(_)) => "it runs an earlier release or is starting".to_owned(),
             _ => "it does not answer".to_owned(),
-        })?
+        })??;
+        if !report.is_complete {
+            return Err("it runs an earlier release".to_owned());
+        }
+        Ok(NodeActivity { idle: report.idle })
     }
 }
 

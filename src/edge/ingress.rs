@@ -4,6 +4,7 @@
 //!   serves HTTP/3, `streams` and `datagrams` forward TCP and UDP, and `quota` limits them all.
 //! - Requests: `request` routes one, `filters` may change or answer it, and `forward` sends it to an endpoint through
 //!   `pool` and `dial`. `exchange`, `headers`, `body` and `response` hold its parts.
+//! - Endpoints: `destination` looks them up and counts their use, and `hold` waits for a sleeping workload.
 //! - Secrets: `materials` parses them into `certificates`, `verify` and `passwords`.
 
 mod body;
@@ -12,6 +13,7 @@ mod config;
 mod dashboard;
 mod dashboard_limit;
 mod datagrams;
+mod destination;
 mod dial;
 mod exchange;
 mod failover;
@@ -36,7 +38,7 @@ mod tls;
 pub mod traffic;
 mod verify;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
@@ -51,15 +53,13 @@ use crate::drain::Drain;
 pub use certificates::{CertificateError, certified};
 use config::ActiveConfig;
 pub use config::{ConfigChange, IngressConfig, PeerSettings};
+pub use destination::EndpointsNow;
 pub(crate) use dial::is_permitted;
-use shoal_route::backend::ServicePort;
 use traffic::{RouteMeters, TrafficReport};
 
 /// Mirrored requests in progress. Further requests are not mirrored.
 const MAX_MIRRORED: usize = 256;
 
-/// Gives the endpoints of a service's port as they are now, those first that should be asked.
-pub type EndpointsNow = Arc<dyn Fn(&ServicePort) -> Arc<[SocketAddr]> + Send + Sync>;
 /// Gives the addresses of a name or an IP literal to which the proxy may connect.
 pub type Resolver = Box<dyn Fn(&str) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> + Send + Sync>;
 
@@ -68,7 +68,7 @@ pub type Resolver = Box<dyn Fn(&str) -> Pin<Box<dyn Future<Output = Vec<IpAddr>>
 pub struct IngressProxy {
     config: RwLock<Arc<ActiveConfig>>,
     meters: Mutex<RouteMeters>,
-    endpoints: EndpointsNow,
+    pub(crate) destinations: destination::Destinations,
     /// No external name resolves until it is set.
     pub(crate) resolver: OnceLock<Resolver>,
     pool: Arc<pool::Pool>,
@@ -88,7 +88,6 @@ pub struct IngressProxy {
     alt_svc: RwLock<Option<(u16, http::HeaderValue)>>,
     counts: Counts,
     pub(crate) drain: Drain,
-    pub(crate) holder: hold::RequestHolder,
 }
 
 #[derive(Default)]
@@ -104,7 +103,7 @@ impl IngressProxy {
         Arc::new(Self {
             config: RwLock::default(),
             meters: Mutex::default(),
-            endpoints,
+            destinations: destination::Destinations::new(endpoints),
             resolver: OnceLock::new(),
             pool: Arc::default(),
             dashboard: RwLock::default(),
@@ -119,7 +118,6 @@ impl IngressProxy {
             alt_svc: RwLock::default(),
             counts: Counts::default(),
             drain: Drain::default(),
-            holder: hold::RequestHolder::default(),
         })
     }
 
@@ -145,7 +143,7 @@ impl IngressProxy {
 
     /// Takes the traffic of each route since the last call.
     pub fn take_traffic(&self) -> TrafficReport {
-        self.meters.lock().report()
+        TrafficReport { services: self.destinations.take_used(), ..self.meters.lock().report() }
     }
 
     /// Requests so far: all, unrouted, and failed.

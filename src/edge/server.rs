@@ -3,12 +3,12 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::RwLock;
 
 use crate::dns::{DnsOptions, DnsServer, DnsSockets};
 use crate::health::{self, HealthPorts};
+use crate::ingress::traffic::DRAIN_WITHIN;
 use crate::ingress::{IngressConfig, IngressProxy, is_permitted};
 use crate::log_buffer::LogBuffer;
 use crate::protocol::{EdgeOptions, EdgeStatus, Greeting, IngressUpdate, TableUpdate};
@@ -18,9 +18,6 @@ use crate::tables::ServiceTables;
 use shoal_model::Revision;
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle};
-
-/// How long a replaced server lets its connections finish.
-const DRAIN_WITHIN: Duration = Duration::from_secs(60);
 
 /// The running servers. Dropping this ends them and their connections.
 pub(crate) struct EdgeServer {
@@ -65,7 +62,11 @@ impl EdgeServer {
         dns.node.get_or_init(|| options.node.clone());
         let proxy = IngressProxy::new(Arc::new(move |backend| for_proxy.read().endpoints(backend)), options.max_body);
         let for_holder = Arc::clone(&tables);
-        proxy.holder.lookup.get_or_init(|| Box::new(move |backend| for_holder.read().held_backend(backend)));
+        let for_ports = Arc::clone(&tables);
+        proxy.destinations.hold_with(
+            Box::new(move |backend| for_holder.read().held_backend(backend)),
+            Box::new(move |address| for_ports.read().held_port(address)),
+        );
         let for_resolver = Arc::clone(&dns);
         proxy.resolver.get_or_init(|| {
             Box::new(move |name| {

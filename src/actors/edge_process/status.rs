@@ -35,7 +35,7 @@ pub struct EdgeHandle {
     is_current: watch::Sender<bool>,
     events: Mutex<Vec<Command>>,
     counters: [Counter; 6],
-    traffic: IngressTraffic,
+    pub(super) traffic: IngressTraffic,
     /// The process that reported last, and its counts.
     counted: Mutex<(u32, [u64; 6])>,
 }

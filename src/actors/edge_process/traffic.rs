@@ -13,11 +13,14 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::time::Instant;
 
-use shoal_edge::ingress::traffic::{DURATION_BUCKETS, RouteCounts, TrafficReport};
+use shoal_edge::ingress::traffic::{DRAIN_WITHIN, DURATION_BUCKETS, RouteCounts, TrafficReport};
+use shoal_model::ObjectKey;
 use shoal_route::backend::RouteOwner;
 
 /// Age at which the totals count as missing. The edge process reports every second.
 const STALE_AFTER: Duration = Duration::from_secs(5);
+/// How long the use of a Service is remembered. A longer gap between two polls counts as traffic anyway.
+const USE_KEPT_FOR: Duration = Duration::from_secs(30);
 /// Routes with traffic that the metrics page lists. Each has about 25 series.
 const MAX_EXPORTED_ROUTES: usize = 2_000;
 
@@ -56,6 +59,9 @@ struct Totals {
     has_edge: bool,
     reported_at: Option<Instant>,
     routes: BTreeMap<RouteOwner, RouteCounts>,
+    /// The last report that named each Service.
+    used: BTreeMap<ObjectKey, Instant>,
+    handed_over_at: Option<Instant>,
 }
 
 impl IngressTraffic {
@@ -76,6 +82,23 @@ impl IngressTraffic {
         Some(TrafficReading { at, backends })
     }
 
+    /// The Services that the proxy has used since the last call, or the reason why they are unknown.
+    pub fn take_used_services(&self) -> Result<Vec<ObjectKey>, &'static str> {
+        let Totals { used, reported_at, handed_over_at, .. } = &mut *self.0.lock();
+        if handed_over_at.is_some_and(|at| at.elapsed() < DRAIN_WITHIN) {
+            return Err("its previous edge process may still have connections");
+        }
+        let services = used.keys().cloned().collect();
+        // Those of the last report may still be in use.
+        used.retain(|_, at| Some(*at) == *reported_at);
+        Ok(services)
+    }
+
+    /// Records that an edge process has begun to drain. It no longer reports its connections.
+    pub fn note_handover(&self) {
+        self.0.lock().handed_over_at = Some(Instant::now());
+    }
+
     /// Declares that this node has an edge process, so that its silence means missing data.
     pub(super) fn expect_reports(&self) {
         self.0.lock().has_edge = true;
@@ -83,7 +106,10 @@ impl IngressTraffic {
 
     pub(super) fn add(&self, report: TrafficReport) {
         let mut totals = self.0.lock();
-        totals.reported_at = Some(Instant::now());
+        let now = Instant::now();
+        totals.reported_at = Some(now);
+        totals.used.retain(|_, at| now - *at < USE_KEPT_FOR);
+        totals.used.extend(report.services.into_iter().map(|service| (service, now)));
         let mut previous = if report.is_full { std::mem::take(&mut totals.routes) } else { BTreeMap::new() };
         for (owner, counts) in report.routes {
             let known = previous.remove(&owner);
@@ -199,7 +225,7 @@ mod tests {
             };
             (owner, RouteCounts { requests, codes: [(503, requests)].into(), ..RouteCounts::default() })
         };
-        TrafficReport { is_full, routes: routes.iter().map(route).collect() }
+        TrafficReport { is_full, routes: routes.iter().map(route).collect(), services: Vec::new() }
     }
 
     fn requests(traffic: &IngressTraffic) -> Option<Vec<u64>> {

@@ -15,9 +15,9 @@ use async_trait::async_trait;
 use futures::future::{join_all, try_join3};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use self::calls::{ActivityCalls, WakeCalls};
+use self::calls::{ActivityCalls, ActivityReport, WakeCalls};
 use self::table::HoldTable;
 use super::applied::AppliedRules;
 use crate::edge_process::traffic::IngressTraffic;
@@ -160,7 +160,7 @@ impl ConnectionHolder {
         hold.target_ports.get(&*port.name).is_some_and(|target| policy.allows(syn.client.ip(), *target))
     }
 
-    /// Opens the fronts whose new endpoints accept connections, and replays the SYNs of open fronts.
+    /// Opens the fronts whose new endpoints accept connections or whose closure has expired, and replays their SYNs.
     async fn release(&self, trap: &SynTrap) -> Result<(), TaskError> {
         loop {
             let warming = self.table.lock().warming();
@@ -183,9 +183,11 @@ impl ConnectionHolder {
                 }
                 tokio::task::coop::consume_budget().await;
             }
-            match pause {
-                Some(pause) => sleep(pause).await,
-                None => self.changed.notified().await,
+            let expiry = self.table.lock().next_expiry();
+            match (pause, expiry) {
+                (Some(pause), _) => sleep(pause).await,
+                (None, Some(expiry)) => _ = timeout_at(expiry, self.changed.notified()).await,
+                (None, None) => self.changed.notified().await,
             }
         }
     }
@@ -193,7 +195,8 @@ impl ConnectionHolder {
     /// Returns the SYNs to replay. The kernel must have the new rules by then, or it would hold them again.
     async fn open(&self, warm: &[Frontend]) -> Result<Vec<SynPacket>, Error> {
         let mut is_behind = self.is_behind.lock().await;
-        let changed = self.table.lock().finish_warming(warm);
+        let mut changed = self.table.lock().finish_warming(warm);
+        changed.append(&mut self.table.lock().expire_closures(Instant::now()));
         if *is_behind || !changed.is_empty() {
             *is_behind = true;
             self.parts.rules.change(&changed).await?;
@@ -259,14 +262,19 @@ impl ConnectionHolder {
                 seen.is_busy |= backend.in_flight > 0;
             }
         }
+        for service in self.parts.ingress.take_used_services()? {
+            observations.entry(service).and_modify(|seen| seen.is_busy = true);
+        }
         Ok(idle.observe(self.started.elapsed(), observations))
     }
 
     fn observe(&self, connections: &[TrackedConnection]) -> BTreeMap<ObjectKey, TrafficObservation> {
         let services = self.parts.cache.snapshot().projection::<Services>();
         let table = self.table.lock();
-        let demanded = table.demanded();
-        let start = |service| TrafficObservation { is_busy: demanded.contains(service), ..Default::default() };
+        let mut busy = table.demanded();
+        // An idle report would confirm a closure that no longer holds.
+        busy.extend(table.reopened(Instant::now()).cloned());
+        let start = |service| TrafficObservation { is_busy: busy.contains(service), ..Default::default() };
         let keys = table.services();
         let mut observations: BTreeMap<_, _> =
             keys.iter().map(|service| (service.clone(), start(service))).collect_tree();
@@ -330,8 +338,9 @@ struct Reporter(std::sync::Weak<ConnectionHolder>);
 
 #[async_trait]
 impl Handler<ActivityCalls> for Reporter {
-    async fn handle(&self, _from: &NodeId, revision: Revision) -> Result<Result<NodeActivity, String>, Rejection> {
-        Ok(self.0.upgrade().ok_or(Rejection::Busy)?.activity(revision).await)
+    async fn handle(&self, _from: &NodeId, revision: Revision) -> Result<Result<ActivityReport, String>, Rejection> {
+        let activity = self.0.upgrade().ok_or(Rejection::Busy)?.activity(revision).await;
+        Ok(activity.map(|NodeActivity { idle }| ActivityReport { idle, is_complete: true }))
     }
 }
 

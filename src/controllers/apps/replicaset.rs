@@ -49,10 +49,14 @@ impl Controller for Replicas {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::REPLICA_SETS, id::REPLICATION_CONTROLLERS, id::PODS, id::NODES])
+        Follows::Resources(&[id::REPLICA_SETS, id::REPLICATION_CONTROLLERS, id::PODS, id::NODES, id::DEPLOYMENTS])
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        // Deployments are read only for their sleep deadline, and a set that waits for one polls.
+        if object.key.is(id::DEPLOYMENTS) {
+            return Vec::new();
+        }
         let mut marks = workload::marks(object, self.sets, snapshot);
         if object.key.is(id::NODES) && self.sets == id::REPLICA_SETS {
             marks.extend(surge::marks_of_node(object, snapshot));
@@ -90,6 +94,9 @@ fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn
         return Ok(Plan { commands: claim.commands, again_after: None });
     }
     let pods = active_pods(&claim.owned)?;
+    if set.replicas == 0 && !pods.is_empty() && crate::sleep::deadline::is_missed_by_owner(object, snapshot, now) {
+        return Ok(Plan { commands: Vec::new(), again_after: Some(Duration::from_secs(1)) });
+    }
     let mut plan = Plan::default();
     surge::withdraw_requests(&pods, snapshot, now, &mut plan);
     // A request counts until its withdrawal is stored, so its replacement is deleted only by a later plan.

@@ -67,6 +67,9 @@ impl Controller for StatefulSets {
         let Some(set) = snapshot.get(key).filter(|set| !start_order::holds(set)) else { return Ok(Plan::default()) };
         let view = set.view::<StatefulSet>()?;
         let Some(spec) = Some(&view.spec).filter(|_| !set.is_terminating()) else { return Ok(Plan::default()) };
+        if spec.replicas == Some(0) && crate::sleep::deadline::is_missed(set, now) {
+            return Ok(Plan::default());
+        }
         let selector = select::of_object(&spec.selector);
         let ordinal = |pod: &Object| {
             split_name(&pod.key.name).filter(|(stem, _)| *stem == &*key.name).map(|(_, ordinal)| ordinal)

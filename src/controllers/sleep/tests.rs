@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use shoal_model::ResourceId;
 use shoal_plan::net::hold::service_hold;
 
@@ -20,6 +19,10 @@ struct Cluster {
 
 fn key(kind: ResourceId, name: &str) -> ObjectKey {
     ObjectKey::new(kind, "shop", name)
+}
+
+fn node() -> ObjectKey {
+    ObjectKey::new(id::NODES, "", "n1")
 }
 
 impl Cluster {
@@ -41,6 +44,23 @@ impl Cluster {
         cluster.poll(IDLE);
         cluster.poll(IDLE);
         assert_eq!(cluster.state(), (0, Some(false)));
+        cluster
+    }
+
+    /// Adds a node with two pods of the workload, and lets the idle time pass.
+    fn with_pods() -> Self {
+        let mut cluster = Self::new();
+        cluster.workload(json!({ "metadata": { "uid": "web" }, "spec": { "strategy": { "type": "Recreate" } } }));
+        let ready = json!([{ "type": "Ready", "status": "True" }]);
+        cluster.patch(&node(), &json!({ "status": { "allocatable": { "pods": "2" }, "conditions": ready } }));
+        let owners = json!([{ "apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "web" }]);
+        for name in ["web-0", "web-1"] {
+            let metadata = json!({ "uid": name, "labels": { "app": "web" }, "ownerReferences": owners });
+            let spec = json!({ "nodeName": "n1", "containers": [{ "name": "main" }] });
+            cluster.patch(&key(id::PODS, name), &json!({ "metadata": metadata, "spec": spec }));
+        }
+        cluster.settle();
+        cluster.second += 60;
         cluster
     }
 
@@ -235,5 +255,79 @@ fn sleep_is_blocked_if_traffic_could_be_missed() {
         cluster.poll(IDLE);
         assert_eq!(cluster.state(), (2, None), "{reason}");
         assert!(cluster.has_event(reason), "{reason}: {:?}", cluster.events);
+    }
+}
+
+#[test]
+fn sleep_ignores_a_late_confirmation() {
+    let mut cluster = Cluster::with_pods();
+    cluster.poll(IDLE);
+    assert_eq!(cluster.state(), (2, Some(true)));
+    cluster.second += 5;
+    cluster.poll(IDLE);
+    assert_eq!(cluster.state(), (2, Some(false)));
+}
+
+#[test]
+fn sleep_deadline_is_extended_only_while_pods_stop_without_traffic() {
+    let awake = (2, Some(false));
+    for (is_stopping, report, state) in [(false, IDLE, awake), (true, Ok(0), awake), (true, IDLE, (0, Some(true)))] {
+        let mut cluster = Cluster::with_pods();
+        cluster.poll(IDLE);
+        cluster.poll(IDLE);
+        assert_eq!(cluster.state(), (0, Some(true)));
+        if is_stopping {
+            cluster.workload(json!({ "spec": { "strategy": null } }));
+            cluster.patch(
+                &key(id::PODS, "web-1"),
+                &json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
+            );
+        }
+        for _ in 0..30 {
+            cluster.second += 1;
+            cluster.poll(report);
+        }
+        assert_eq!(cluster.state(), state, "{is_stopping} {report:?}");
+    }
+}
+
+#[test]
+fn sleep_is_blocked_if_the_pods_could_not_return() {
+    let pod = |spec: Value| (key(id::PODS, "web-1"), json!({ "spec": spec }));
+    let quota = |hard: Value| {
+        (key(id::RESOURCE_QUOTAS, "q"), json!({ "spec": { "hard": hard }, "status": { "used": { "pods": "2" } } }))
+    };
+    let env = json!([{ "name": "A", "valueFrom": { "configMapKeyRef": { "name": "map", "key": "b" } } }]);
+    let taints = json!([{ "key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule" }]);
+    let secret = |optional: bool| json!([{ "name": "v", "secret": { "secretName": "s", "optional": optional } }]);
+    let claim = json!([{ "name": "v", "persistentVolumeClaim": { "claimName": "c" } }]);
+    let route = json!({ "spec": { "rules": [{ "backendRefs": [{ "name": "peers" }] }] } });
+    for ((object, patch), reason) in [
+        ((node(), json!({ "spec": { "unschedulable": true } })), "unschedulable"),
+        ((node(), json!({ "spec": { "taints": taints } })), "untolerated taint"),
+        ((node(), json!({ "status": { "allocatable": { "pods": "1" } } })), "Too many pods"),
+        (pod(json!({ "nodeSelector": { "disk": "ssd" } })), "affinity/selector"),
+        (pod(json!({ "serviceAccountName": "gone" })), "ServiceAccount gone"),
+        (pod(json!({ "containers": [{ "name": "main", "env": env }] })), "ConfigMap map has no key b"),
+        (pod(json!({ "volumes": claim })), "PersistentVolumeClaim c"),
+        (pod(json!({ "volumes": secret(false) })), "Secret s"),
+        (pod(json!({ "volumes": secret(true) })), "Sleeping"),
+        (quota(json!({ "pods": "1" })), "exceeded for pods"),
+        (quota(json!({ "pods": "2" })), "Sleeping"),
+        (quota(json!({ "cpu": "2" })), "must specify cpu"),
+        ((key(id::DEPLOYMENTS, "web"), json!({ "status": { "replicas": 2, "updatedReplicas": 1 } })), "rollout"),
+        ((key(ROUTES[0], "web"), route), "Gateway API route"),
+    ] {
+        let mut cluster = Cluster::with_pods();
+        cluster.patch(&key(id::CONFIG_MAPS, "map"), &json!({ "data": { "a": "" } }));
+        let headless = json!({ "spec": { "clusterIP": "None", "selector": { "app": "web" } } });
+        cluster.patch(&key(id::SERVICES, "peers"), &headless);
+        cluster.patch(&object, &patch);
+        cluster.settle();
+        cluster.second += 60;
+        cluster.poll(IDLE);
+        cluster.poll(IDLE);
+        assert!(cluster.has_event(reason), "{reason}: {:?}", cluster.events);
+        assert_eq!(cluster.state() == (2, Some(false)), reason != "Sleeping", "{reason}");
     }
 }

@@ -10,11 +10,13 @@ use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::Value;
 
+use super::deadline;
 use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
-use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Timestamp};
+use shoal_plan::cluster::worker_scope::gateway::{GRPC_ROUTES, HTTP_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES};
 pub use shoal_plan::net::hold::ASLEEP_ANNOTATION as ASLEEP;
 use shoal_plan::net::hold::{ServiceHold, service_hold};
 use shoal_plan::net::services::Services;
@@ -24,6 +26,7 @@ use shoal_plan::{Snapshot, backend, select};
 /// The user's annotation: the idle time after which the workload sleeps.
 pub const SLEEP_AFTER: &str = "shoal.dev/sleep-after";
 pub const AUTOSCALERS: ResourceId = ResourceId::new("autoscaling", "horizontalpodautoscalers");
+pub const ROUTES: &[ResourceId] = &[HTTP_ROUTES, GRPC_ROUTES, TLS_ROUTES, TCP_ROUTES, UDP_ROUTES];
 
 /// A Deployment or StatefulSet that has one of the annotations, or an autoscaler with `minReplicas: 0`.
 pub struct Sleeper<'a> {
@@ -32,12 +35,15 @@ pub struct Sleeper<'a> {
     /// `None` if the annotation is absent or invalid, or if the workload cannot sleep.
     pub sleep_after: Option<Duration>,
     pub asleep_replicas: Option<i32>,
+    pub deadline: Option<Timestamp>,
     /// Whether its autoscaler has scaled it to zero.
     pub is_scaled_to_zero: bool,
     /// The Services whose connections are to be held. Not empty if `sleep_after` is set and the workload is not stopped.
     pub services: Vec<(&'a Object, ServiceHold)>,
     /// Event reasons and messages.
     pub warnings: BTreeSet<(&'static str, String)>,
+    /// The names of its headless Services.
+    headless: Vec<Arc<str>>,
     selector: LabelSelector,
     is_exclusive: bool,
 }
@@ -71,7 +77,8 @@ pub fn find(snapshot: &Snapshot) -> Vec<Sleeper<'_>> {
 impl<'a> Sleeper<'a> {
     fn read(object: &'a Object, autoscaler: Option<&ZeroAutoscaler>, snapshot: &'a Snapshot) -> Option<Self> {
         let (after, asleep) = (select::annotation(object, SLEEP_AFTER), select::annotation(object, ASLEEP));
-        if object.is_terminating() || after.is_none() && asleep.is_none() && autoscaler.is_none() {
+        let deadline = deadline::read(object);
+        if object.is_terminating() || after.or(asleep).is_none() && deadline.is_none() && autoscaler.is_none() {
             return None;
         }
         let spec = WorkloadSpec::read(object)?;
@@ -81,12 +88,14 @@ impl<'a> Sleeper<'a> {
             sleep_after: None,
             asleep_replicas: asleep.map(|replicas| replicas.parse::<i32>().unwrap_or(1).max(1)),
             is_scaled_to_zero: autoscaler.is_some_and(|one| one.is_scaled_to_zero),
+            deadline,
             services: Vec::new(),
+            headless: Vec::new(),
             warnings: BTreeSet::new(),
             selector: spec.selector.clone(),
             is_exclusive: spec.is_exclusive,
         };
-        let (obstacle, headless) = sleeper.find_services(&spec, snapshot);
+        let obstacle = sleeper.find_services(&spec, snapshot);
         if let Some(after) = after {
             let invalid = || format!("{SLEEP_AFTER} must be a positive duration such as 30s, 10m or 1h30m");
             match obstacle.map_or_else(|| parse_duration(after).ok_or_else(invalid), Err) {
@@ -94,7 +103,7 @@ impl<'a> Sleeper<'a> {
                 Err(reason) => _ = sleeper.warnings.insert(("SleepBlocked", format!("Staying awake: {reason}"))),
             }
         }
-        if let Some(name) = headless.filter(|_| sleeper.sleep_after.is_some()) {
+        if let Some(name) = sleeper.headless.first().filter(|_| sleeper.sleep_after.is_some()) {
             let message = format!("Clients of the headless Service {name} neither keep the workload awake nor wake it");
             sleeper.warnings.insert(("SleepIgnoresService", message));
         }
@@ -107,9 +116,39 @@ impl<'a> Sleeper<'a> {
         Some(sleeper)
     }
 
-    /// Whether all its Services are closed.
-    pub fn is_closed(&self) -> bool {
-        self.services.iter().all(|(service, _)| service_hold(service).is_some_and(|hold| hold.closed))
+    /// The closure that all its Services have.
+    pub fn closure(&self) -> Option<Timestamp> {
+        let mut closures = self.services.iter().map(|(service, _)| service_hold(service)?.closure());
+        let first = closures.next()?;
+        first.filter(|_| closures.all(|other| other == first))
+    }
+
+    /// The pods that it owns, directly or through a ReplicaSet, and that have not ended.
+    pub fn owned_pods<'s>(&self, snapshot: &'s Snapshot) -> Vec<&'s Arc<Object>> {
+        let mut owned: Vec<_> = snapshot.owned_by(self.object.uid()).collect();
+        for set in snapshot.owned_by(self.object.uid()).filter(|one| one.key.is(id::REPLICA_SETS)) {
+            owned.extend(snapshot.owned_by(set.uid()));
+        }
+        owned.retain(|one| one.key.is(id::PODS) && !one.is_ended_pod());
+        owned
+    }
+
+    /// Fails if a route of Gateway API leads to one of its headless Services, where nothing can be held.
+    pub fn check_routes(&self, snapshot: &Snapshot) -> Result<(), String> {
+        if self.headless.is_empty() {
+            return Ok(());
+        }
+        for route in ROUTES.iter().flat_map(|kind| snapshot.list(*kind, None)) {
+            let body = route.value().unwrap_or_default();
+            for backend in list(&body, "/spec/rules").iter().flat_map(|rule| list(rule, "/backendRefs")) {
+                let namespace = at(backend, "/namespace").as_str().unwrap_or(&route.key.namespace);
+                let name = text(backend, "/name");
+                if *namespace == *self.object.key.namespace && self.headless.iter().any(|own| **own == *name) {
+                    return Err(format!("Service {name} is headless and the backend of a Gateway API route"));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether one of its Services has an endpoint that is not terminating.
@@ -119,18 +158,20 @@ impl<'a> Sleeper<'a> {
         slices.flat_map(|slice| &slice.endpoints).any(|endpoint| !endpoint.terminating)
     }
 
-    /// A pod from before the sleep that must stop before the workload wakes.
-    pub fn blocking_pod<'s>(&self, snapshot: &'s Snapshot) -> Option<&'s Arc<Object>> {
+    /// A pod from before the sleep that must stop before the workload wakes. With `is_late`, no further pod will stop.
+    pub fn blocking_pod<'s>(&self, snapshot: &'s Snapshot, is_late: bool) -> Option<&'s Arc<Object>> {
         if !self.is_exclusive || self.replicas > 0 {
             return None;
         }
         let mut pods = snapshot.list(id::PODS, Some(&self.object.key.namespace));
-        pods.find(|pod| !pod.is_ended_pod() && select::matches(&self.selector, pod))
+        pods.find(|pod| {
+            !pod.is_ended_pod() && (!is_late || pod.is_terminating()) && select::matches(&self.selector, pod)
+        })
     }
 
     /// Why no pod serves, from the status of one pod or else of the workload.
     pub fn unready_reason(&self, snapshot: &Snapshot) -> String {
-        if let Some(pod) = self.blocking_pod(snapshot) {
+        if let Some(pod) = self.blocking_pod(snapshot, false) {
             return format!("the previous pod {} has not stopped", pod.key.name);
         }
         let Some(pod) = self.pods(snapshot).find(|pod| select::matches(&self.selector, pod)) else {
@@ -146,12 +187,12 @@ impl<'a> Sleeper<'a> {
         format!("pod {}: {cause}", pod.key.name)
     }
 
-    /// Fills in `services`. Returns the first reason why the workload cannot sleep, and the name of a headless Service.
-    fn find_services(&mut self, spec: &WorkloadSpec, snapshot: &'a Snapshot) -> (Option<String>, Option<Arc<str>>) {
+    /// Fills in `services` and `headless`. Returns the first reason why the workload cannot sleep.
+    fn find_services(&mut self, spec: &WorkloadSpec, snapshot: &'a Snapshot) -> Option<String> {
         let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone()).unwrap_or_default();
         let (own, others): (Vec<_>, Vec<_>) = self.pods(snapshot).partition(|pod| select::matches(&self.selector, pod));
         let deletion = "persistentVolumeClaimRetentionPolicy.whenScaled is Delete, so sleeping would delete its data";
-        let (mut obstacle, mut headless) = (spec.deletes_claims.then(|| deletion.to_owned()), None);
+        let mut obstacle = spec.deletes_claims.then(|| deletion.to_owned());
         for object in snapshot.list(id::SERVICES, Some(&self.object.key.namespace)) {
             let Ok(service) = object.view::<Service>() else { continue };
             let Some(selector) = backend::selector(&service).map(|map| select::of_map(Some(map))) else { continue };
@@ -160,7 +201,7 @@ impl<'a> Sleeper<'a> {
                 continue;
             }
             let problem = if backend::is_headless(&service) {
-                headless.get_or_insert_with(|| Arc::clone(&object.key.name));
+                self.headless.push(Arc::clone(&object.key.name));
                 is_ingress_backend(&object.key, snapshot, |_| true).then_some("is headless and an Ingress backend")
             } else if selects_template {
                 self.services.push((&**object, hold(&service, &labels, &spec.template)));
@@ -172,7 +213,7 @@ impl<'a> Sleeper<'a> {
             obstacle = obstacle.or(problem.map(|problem| format!("Service {} {problem}", object.key.name)));
         }
         let unreachable = || "no Service with a cluster IP selects its pods, so nothing could wake it".to_owned();
-        (obstacle.or(self.services.is_empty().then(unreachable)), headless)
+        obstacle.or(self.services.is_empty().then(unreachable))
     }
 
     /// The live pods of its namespace.
@@ -272,7 +313,7 @@ fn hold(service: &Service, labels: &BTreeMap<String, String>, template: &PodTemp
         Some((port.name.clone().unwrap_or_default(), number))
     });
     let target_ports = targets.collect_tree();
-    ServiceHold { closed: false, pod_labels: labels.clone(), pod_ports, target_ports }
+    ServiceHold { closed: false, closed_at: None, pod_labels: labels.clone(), pod_ports, target_ports }
 }
 
 /// Parses whole hours, minutes and seconds, as in `1h30m`.

@@ -129,7 +129,7 @@ impl IngressProxy {
                     active_at = Instant::now();
                 }
                 _ = checks.tick() => {
-                    let is_replaced = to.service.is_some_and(|port| failover::is_replaced(endpoint, &(self.endpoints)(port)));
+                    let is_replaced = to.is_replaced(endpoint);
                     if is_replaced || active_at.elapsed() >= if sent > 1 { IDLE_TIMEOUT } else { SINGLE_TIMEOUT } {
                         return Some(());
                     }

@@ -1,8 +1,8 @@
 //! Sends a request to the endpoints of a backend, with the timeouts, retries and affinity of its rule.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use http::{HeaderValue, Request, Response, StatusCode, Uri, Version};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::body::ForwardedBody;
-use super::dial::TlsClient;
+use super::destination::Destination;
 use super::exchange::{Exchange, HeadView};
 use super::materials::Materials;
 use super::pool::{Connector, SendError, UpstreamBody};
 use super::response::{self, Reply, ResponseBody};
 use super::{IngressProxy, dashboard, failover, headers};
-use shoal_route::backend::{BackendTarget, BackendTls, RouteBackend, ServicePort};
+use shoal_route::backend::{BackendTarget, BackendTls, RouteBackend};
 use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, RouteRule, cookie};
 use shoal_world::passing::end_hop;
 
@@ -38,15 +38,6 @@ static DEFAULT_POLICY: ForwardPolicy = ForwardPolicy {
     affinity: None,
     keeps_original_url: false,
 };
-
-/// The endpoints of a backend, and how to reach them.
-pub(super) struct Destination<'a> {
-    pub endpoints: Arc<[SocketAddr]>,
-    /// Set if the endpoints are those of a Service, and can change during the request.
-    pub service: Option<&'a ServicePort>,
-    pub tls: Option<Arc<TlsClient>>,
-    pub is_http2: bool,
-}
 
 /// What all attempts of one request share.
 struct Attempts<'a> {
@@ -91,11 +82,10 @@ impl IngressProxy {
         let pinned = policy.affinity.as_ref().and_then(|affinity| pinned(affinity, &exchange.head, &to.endpoints));
         let mut attempts = Attempts { to, policy, head: &mut exchange.head, body: &mut exchange.body, deadline };
         let (answer, endpoint, deadline) = match self.try_endpoints(&mut attempts, pinned).await {
-            Err(StatusCode::SERVICE_UNAVAILABLE) if matches!(backend.target, BackendTarget::Service(_)) => {
-                Box::pin(self.try_when_awake(&mut attempts)).await?
-            }
+            Err(StatusCode::SERVICE_UNAVAILABLE) => Box::pin(self.try_when_awake(&mut attempts)).await?,
             outcome => outcome?,
         };
+        let usage = attempts.to.into_use();
         if let Some(affinity) = policy.affinity.as_ref().filter(|_| pinned != Some(endpoint)) {
             let secure =
                 if exchange.client.is_https && !affinity.attributes.contains("; Secure") { "; Secure" } else { "" };
@@ -107,26 +97,25 @@ impl IngressProxy {
             end_hop(&mut head.headers);
         }
         head.version = Version::HTTP_11;
-        Ok(Response::from_parts(head, ResponseBody::upstream(body, deadline, policy.read_timeout)))
+        Ok(Response::from_parts(head, ResponseBody::upstream(body, usage, deadline, policy.read_timeout)))
     }
 
     /// Resolves a backend. A missing certificate or CA bundle gives 503.
     pub(super) async fn destination<'a>(
-        &self,
+        &'a self,
         backend: &'a RouteBackend,
         materials: &Materials,
     ) -> Result<Destination<'a>, StatusCode> {
         let client = |tls: &BackendTls| materials.backend(tls).ok_or(StatusCode::SERVICE_UNAVAILABLE);
-        let of_service =
-            |port, tls| Destination { endpoints: (self.endpoints)(port), service: Some(port), tls, is_http2: false };
-        match &backend.target {
-            BackendTarget::Unavailable(code) => Err(response::status(*code)),
+        let (tls, is_http2, mut to) = match &backend.target {
+            BackendTarget::Unavailable(code) => return Err(response::status(*code)),
             BackendTarget::Service(port) => {
                 let tls = backend.tls.as_deref().map(client).transpose()?;
-                Ok(Destination { is_http2: port.is_h2c, ..of_service(port, tls) })
+                (tls, port.is_h2c, self.destinations.service(Cow::Borrowed(port)))
             }
             BackendTarget::Dashboard(port) => {
-                Ok(of_service(port, Some(self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?)))
+                let tls = self.dashboard.read().clone().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+                (Some(tls), false, self.destinations.service(Cow::Borrowed(port)))
             }
             BackendTarget::External(host) => {
                 let resolve = self.resolver.get().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
@@ -137,9 +126,11 @@ impl IngressProxy {
                     client(&BackendTls { server_name, ..tls.clone() })
                 };
                 let tls = backend.tls.as_deref().map(named).transpose()?;
-                Ok(Destination { endpoints, service: None, tls, is_http2: host.is_h2c })
+                (tls, host.is_h2c, self.destinations.external(endpoints))
             }
-        }
+        };
+        (to.tls, to.is_http2) = (tls, is_http2);
+        Ok(to)
     }
 
     /// Whether the request's affinity cookie names an endpoint of `backend`.
@@ -148,7 +139,7 @@ impl IngressProxy {
         let Some((affinity, BackendTarget::Service(port))) = affinity.zip(Some(&backend.target)) else {
             return false;
         };
-        backend.weight > 0 && pinned(affinity, head, &(self.endpoints)(port)).is_some()
+        backend.weight > 0 && self.destinations.test(port, |endpoints| pinned(affinity, head, endpoints).is_some())
     }
 
     /// Returns a redirect, or `None` if the request may go to an API server.
@@ -164,8 +155,7 @@ impl IngressProxy {
 
     /// Holds a request that no endpoint has accepted, if the backend's workload may be asleep.
     async fn try_when_awake(&self, attempts: &mut Attempts<'_>) -> Result<Answered, StatusCode> {
-        let held =
-            attempts.to.service.and_then(|port| self.holder.hold(port)).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        let held = attempts.to.hold().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
         while attempts.body.handle().is_whole() {
             let endpoints = match attempts.deadline {
                 Some(at) => timeout_at(at, held.endpoints()).await.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?,
@@ -211,7 +201,7 @@ impl IngressProxy {
                 Err(failure) => failure.record(endpoint, attempts.head, &mut status),
             };
             tried.push(endpoint);
-            attempts.to.endpoints = attempts.to.service.map_or(Arc::clone(&attempts.to.endpoints), &*self.endpoints);
+            attempts.to.refresh();
             next = failover::choose(&attempts.to.endpoints, turn, &tried);
             if let Some(retry) = retry.filter(|_| may_retry) {
                 retries_left -= 1;
@@ -257,8 +247,7 @@ impl IngressProxy {
             if let Ok(outcome) = timeout_at(check_at, &mut answer).await {
                 return outcome.map_err(Failure::Send);
             }
-            let is_replaced = to.service.is_some_and(|port| failover::is_replaced(endpoint, &(self.endpoints)(port)));
-            if is_replaced
+            if to.is_replaced(endpoint)
                 && may_repeat()
                 && let Some(outcome) = Box::pin(self.unless_lost(endpoint, answer.as_mut())).await
             {

@@ -42,7 +42,7 @@ pub struct RequestHolder {
 /// One request's slot. Dropping it frees the slot.
 pub struct HeldRequest<'a> {
     lookup: &'a HeldBackendLookup,
-    backend: &'a ServicePort,
+    backend: ServicePort,
     gate: Gate,
     deadline: Instant,
 }
@@ -55,7 +55,7 @@ struct GateState {
 
 impl RequestHolder {
     /// `None` if the backend's requests are not held, or a limit is reached.
-    pub fn hold<'a>(&'a self, backend: &'a ServicePort) -> Option<HeldRequest<'a>> {
+    pub fn hold(&self, backend: &ServicePort) -> Option<HeldRequest<'_>> {
         let lookup = self.lookup.get()?;
         lookup(backend)?;
         let held = |gate: &Gate| Arc::strong_count(gate) - 1;
@@ -68,7 +68,7 @@ impl RequestHolder {
             return None;
         }
         let gate = Arc::clone(gates.entry((backend.service.clone(), Arc::clone(&backend.port))).or_default());
-        Some(HeldRequest { lookup, backend, gate, deadline: Instant::now() + HOLD_TIMEOUT })
+        Some(HeldRequest { lookup, backend: backend.clone(), gate, deadline: Instant::now() + HOLD_TIMEOUT })
     }
 }
 
@@ -78,7 +78,7 @@ impl HeldRequest<'_> {
         let waiting = async {
             let mut gate = self.gate.lock().await;
             loop {
-                let (address, endpoints) = (self.lookup)(self.backend)?;
+                let (address, endpoints) = (self.lookup)(&self.backend)?;
                 if endpoints.is_empty() && gate.woken_at.is_none_or(|at| at.elapsed() >= WAKE_EVERY) {
                     gate.woken_at = Some(Instant::now());
                     wake(address);

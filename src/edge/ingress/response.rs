@@ -11,6 +11,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::body::BodyError;
+use super::destination::ServiceUse;
 use super::pool::UpstreamBody;
 use super::traffic::MeteredRequest;
 
@@ -25,6 +26,7 @@ pub(super) struct ResponseBody {
     /// Permits of limits. A client that reads slowly occupies them too.
     pub permits: Vec<Box<dyn Send>>,
     timeouts: Option<Box<BodyTimeouts>>,
+    _usage: Option<ServiceUse>,
 }
 
 #[derive(Default)]
@@ -44,10 +46,10 @@ struct BodyTimeouts {
 
 impl ResponseBody {
     /// An endpoint's body, which fails at `deadline`, or if the endpoint sends nothing for `idle`.
-    pub fn upstream(body: UpstreamBody, deadline: Option<Instant>, idle: Option<Duration>) -> Self {
+    pub fn upstream(body: UpstreamBody, usage: ServiceUse, deadline: Option<Instant>, idle: Option<Duration>) -> Self {
         let has_timeouts = deadline.is_some() || idle.is_some();
         let timeouts = has_timeouts.then(|| Box::new(BodyTimeouts { deadline, idle, timer: None }));
-        Self { content: Content::Upstream(body), timeouts, metered: None, permits: Vec::new() }
+        Self { content: Content::Upstream(body), timeouts, metered: None, permits: Vec::new(), _usage: Some(usage) }
     }
 
     /// Whether the proxy created the response itself.

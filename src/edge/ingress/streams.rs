@@ -24,7 +24,7 @@ impl IngressProxy {
         drop(materials);
         let mut stream = match self.connect_any(&to.endpoints).await {
             Some(stream) => stream,
-            None => self.connect_any(&self.holder.hold(to.service?)?.endpoints().await?).await?,
+            None => self.connect_any(&to.hold()?.endpoints().await?).await?,
         };
         if let Some(tls) = &to.tls {
             let mut stream = timeout(5 * failover::CONNECT, tls.connect(stream, None)).await.ok()?.ok()?;

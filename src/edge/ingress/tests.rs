@@ -1,6 +1,7 @@
 //! The proxy between real connections: who is asked, what of a request arrives, and what happens when an endpoint is gone.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper_util::rt::TokioExecutor;

@@ -12,8 +12,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use shoal_model::ObjectKey;
 use shoal_route::backend::RouteOwner;
 
+/// How long a replaced server lets its connections finish. It sends no report in that time.
+pub const DRAIN_WITHIN: Duration = Duration::from_secs(60);
 /// Upper bounds of the duration buckets in seconds. They are the defaults of Prometheus' clients, plus 1 ms and 60 s.
 pub const DURATION_BUCKETS: [f64; 13] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0];
 /// Distinct status codes of one route. A further code counts as the first of its class, such as 400 for 418.
@@ -49,6 +52,9 @@ pub struct TrafficReport {
     pub is_full: bool,
     /// The counts by route.
     pub routes: Vec<(RouteOwner, RouteCounts)>,
+    /// The Services that any request, connection or flow has used. They stay awake.
+    #[serde(default)]
+    pub services: Vec<ObjectKey>,
 }
 
 impl RouteCounts {
@@ -113,7 +119,7 @@ impl RouteMeters {
             let counts = std::mem::replace(&mut state.counts, next);
             (is_full || counts != RouteCounts::default()).then(|| (owner.clone(), counts))
         });
-        TrafficReport { is_full, routes: routes.collect() }
+        TrafficReport { is_full, routes: routes.collect(), services: Vec::new() }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{Cidr, ObjectKey};
-pub use shoal_node::net::hold::{HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE, ServiceHold};
+pub use shoal_node::net::hold::{CLOSED_FOR, HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE, ServiceHold};
 
 /// The annotation of a Service that has a [`ServiceHold`] as JSON.
 pub const HOLD_ANNOTATION: &str = "shoal.dev/hold";
@@ -190,13 +190,13 @@ mod tests {
     }
 
     #[test]
-    fn hold_replaces_missing_terminating_and_closed_endpoints() {
+    fn hold_replaces_terminating_endpoints_and_a_closure_keeps_ready_ones() {
         let ready = json!({ "ready": true });
         let terminating = json!({ "ready": false, "serving": true, "terminating": true });
         for (annotation, conditions, is_held) in [
             ("{}", &ready, false),
             ("{}", &terminating, true),
-            (r#"{"closed":true}"#, &ready, true),
+            (r#"{"closed":true}"#, &ready, false),
             ("invalid", &terminating, false),
         ] {
             let mut snapshot = Snapshot::default();
@@ -215,6 +215,7 @@ mod tests {
             let changed = ServiceTable::default().update(&key, &snapshot.projection::<Services>(), &location);
             let backends = changed.into_values().flatten().next().unwrap();
             assert_eq!((backends.is_held(), backends.targets.is_empty()), (is_held, is_held), "{annotation}");
+            assert_eq!(backends.hold.as_ref().and_then(|port| port.closure).is_some(), annotation.contains("closed"));
         }
     }
 }

@@ -16,6 +16,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_node::net::Protocol;
 use shoal_node::net::frontends::{Backends, Changed, Frontend};
+use shoal_node::net::hold::CLOSED_FOR;
 use shoal_world::task::spawn_blocking;
 
 use super::{Cidr, IpRanges};
@@ -103,6 +104,7 @@ impl ServiceRules for KernelServices {
         let (mut removed, mut added) = (BTreeSet::new(), BTreeSet::new());
         let mut definitions = BTreeMap::new();
         let mut gone = BTreeSet::new();
+        let mut closed = Vec::new();
         let mut is_sweep_due = false;
         {
             let mut fronts = self.fronts.lock();
@@ -119,6 +121,10 @@ impl ServiceRules for KernelServices {
                 gone.extend(lost(front, before.as_deref(), lead.as_deref()));
                 removed.extend(before.iter().flat_map(|lead| render::elements(front, lead)));
                 if let Some(lead) = lead {
+                    let closure = render::closure(lead);
+                    if closure.is_some() && closure != before.as_deref().and_then(render::closure) {
+                        closed.push(render::closed_element(front));
+                    }
                     added.extend(render::elements(front, lead));
                     definitions.extend(render::definitions(&self.options, front, lead));
                     let hold = self.hold_rule.get().filter(|_| lead.hold.is_some());
@@ -128,6 +134,9 @@ impl ServiceRules for KernelServices {
         }
         let out: Vec<Element> = removed.difference(&added).cloned().collect();
         let new: Vec<Element> = added.difference(&removed).cloned().collect();
+        if !closed.is_empty() {
+            self.table.add_expiring(closed, CLOSED_FOR).await;
+        }
         self.table.change(&out, &new, definitions).await?;
         is_sweep_due |= gone.iter().any(|lost| lost.protocol == Protocol::Tcp);
         // Established TCP connections may finish. A UDP flow keeps its endpoint until its conntrack entry is deleted.

@@ -1,6 +1,8 @@
 //! A table of nftables that is kept as it should be: changed by what is new, read back when somebody else was at work, and written
 //! anew where it differs.
 
+mod expiring;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -63,6 +65,7 @@ pub struct KeptTable {
 #[derive(Default)]
 struct State {
     contents: Contents,
+    expiring: expiring::ExpiringElements,
     /// Whether the kernel was given all of it.
     is_written: bool,
     /// The kernel's count of changes when the table was last known to be right.
@@ -127,6 +130,20 @@ impl KeptTable {
     ) -> Result<(), Error> {
         let mut state = self.state.lock().await;
         self.apply(&mut state, removed, added, definitions).await
+    }
+
+    /// Adds elements to sets of the frame with `flags dynamic,timeout`. After a failure, the next change writes all.
+    pub async fn add_expiring(&self, elements: Vec<Element>, timeout: std::time::Duration) {
+        let mut state = self.state.lock().await;
+        for Element { set, key, .. } in elements {
+            state.expiring.insert(set, key, timeout);
+        }
+        state.changes += 1;
+        let commands = state.expiring.commands(&self.path());
+        if std::mem::take(&mut state.is_written) && super::apply(&commands).await.is_ok() {
+            state.is_written = true;
+            state.generation = next(state.generation, generation::read().ok());
+        }
     }
 
     async fn apply(
@@ -250,6 +267,7 @@ impl KeptTable {
         let mut text = format!("add table {name}\ndelete table {name}\ntable {name} {{\n{frame}}}\n");
         let elements: Vec<Element> = state.contents.elements.iter().cloned().collect();
         text.push_str(&delta(name, &[], &elements, &state.contents.definitions));
+        text.push_str(&state.expiring.commands(name));
         state.is_written = false;
         let before = generation::read().ok();
         super::apply(&text).await?;

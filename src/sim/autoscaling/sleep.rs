@@ -1,5 +1,5 @@
 //! Sleep and wake, with a simulated node that falls silent, and with clients that connect at the worst moment: right
-//! after the node has reported the Service as idle.
+//! after the node has reported the Service as idle, or when a closure expires while its confirmation is delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use super::subject::{AutoscalerSubject, Stage};
 use shoal_actors::node::Core;
 use shoal_actors::sleep::{ActivitySource, WakeDemands, child};
 use shoal_actors::supervisor::Child;
-use shoal_kube::json::number;
+use shoal_kube::json::{at, list, number};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
-use shoal_plan::net::hold::{IdleTracker, NodeActivity, TrafficObservation, service_hold};
+use shoal_plan::net::hold::{CLOSED_FOR, IdleTracker, NodeActivity, TrafficObservation, service_hold};
 use shoal_view::ObjectCache;
 use shoal_world::entropy::Rng;
 
@@ -70,8 +70,30 @@ struct SimulatedNode {
 #[async_trait]
 impl ActivitySource for SimulatedNode {
     async fn activity(&self, _node: &str, _revision: Revision) -> Result<NodeActivity, String> {
+        let (activity, is_delayed) = self.observe()?;
+        if is_delayed {
+            tokio::time::sleep(CLOSED_FOR).await;
+            let state = &mut self.traffic.lock().state;
+            if self.has_replicas() {
+                state.open_for = CONNECTION_SECONDS;
+            }
+        }
+        Ok(activity)
+    }
+}
+
+impl SimulatedNode {
+    /// A poll that was started before the workload fell asleep can arrive after it.
+    fn has_replicas(&self) -> bool {
+        let snapshot = self.cache.snapshot();
+        let deployment = snapshot.get(&ObjectKey::new(id::DEPLOYMENTS, "default", NAME));
+        deployment.and_then(|one| one.value().ok()).is_some_and(|body| number(&body, "/spec/replicas") > 0)
+    }
+
+    /// Returns the report, and whether it arrives only after the closure has expired.
+    fn observe(&self) -> Result<(NodeActivity, bool), String> {
         let Some(hold) = self.cache.snapshot().get(&service()).and_then(|service| service_hold(service)) else {
-            return Ok(NodeActivity::default());
+            return Ok((NodeActivity::default(), false));
         };
         let Traffic { rng, state } = &mut *self.traffic.lock();
         if state.silent_for > 0 {
@@ -82,11 +104,11 @@ impl ActivitySource for SimulatedNode {
         if activity.idle.iter().all(|(_, idle)| *idle >= SLEEP_AFTER) && !state.is_quiet && rng.random_bool(0.3) {
             if hold.closed {
                 state.held_for = Some(0);
-            } else {
+            } else if self.has_replicas() {
                 state.open_for = CONNECTION_SECONDS;
             }
         }
-        Ok(activity)
+        Ok((activity, hold.closed && !state.is_quiet && rng.random_bool(0.2)))
     }
 }
 
@@ -115,7 +137,12 @@ impl AutoscalerSubject for Sleep {
     fn step<'a>(&'a mut self, stage: &'a Stage<'a>) -> LocalBoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let answer = stage.client.get(&format!("{DEPLOYMENTS}/{NAME}")).await;
-            if answer.code == 200 { self.advance(stage, &answer.body) } else { Ok(()) }
+            let pods = stage.client.get(&format!("/api/v1/namespaces/default/pods?labelSelector=app%3D{NAME}")).await;
+            if answer.code != 200 || pods.code != 200 {
+                return Ok(());
+            }
+            let has_pod = list(&pods.body, "/items").iter().any(|pod| at(pod, "/metadata/deletionTimestamp").is_null());
+            self.advance(stage, &answer.body, has_pod)
         })
     }
 
@@ -128,18 +155,19 @@ impl AutoscalerSubject for Sleep {
 }
 
 impl Sleep {
-    fn advance(&mut self, stage: &Stage<'_>, deployment: &Value) -> Result<(), String> {
+    fn advance(&mut self, stage: &Stage<'_>, deployment: &Value, has_pod: bool) -> Result<(), String> {
         let Traffic { rng, state } = &mut *self.traffic.lock();
         let replicas = number(deployment, "/spec/replicas");
         if std::mem::replace(&mut self.replicas, replicas) > replicas {
             stage.trace.note("sleeper sleeps");
             self.sleeps += 1;
-            if state.open_for > 0 {
-                return Err("INV-A6: the workload was scaled to zero with an open connection".to_owned());
-            }
             if (1..SILENCE_SECONDS - 5).contains(&state.silent_for) {
                 return Err("INV-A7: the workload was scaled to zero while a node did not report".to_owned());
             }
+        }
+        // A late scale to zero is harmless as long as it stops no pod.
+        if replicas == 0 && !has_pod && state.open_for > 0 {
+            return Err("INV-A6: the workload's pod was stopped with an open connection".to_owned());
         }
         state.is_quiet = stage.is_calm && stage.uptime >= QUIET_FROM;
         state.open_for = state.open_for.saturating_sub(1);

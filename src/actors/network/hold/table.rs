@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use shoal_model::{CollectTree as _, IpFamily, ObjectKey};
+use shoal_model::{CollectTree as _, IpFamily, ObjectKey, Timestamp};
 use shoal_plan::net::Protocol;
-use shoal_plan::net::hold::{HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE};
+use shoal_plan::net::hold::{CLOSED_FOR, HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE};
 use shoal_plan::net::services::table::{Backends, Changed, Clients, Frontend};
 use shoal_runtime::network::services::hold::SynPacket;
 
@@ -23,6 +23,8 @@ struct FrontState {
     wanted: Arc<Backends>,
     /// Set while the front has endpoints but is still held, because they may not listen yet.
     warming_since: Option<Instant>,
+    /// The end of the closure. `None` without a closure, or if it has expired.
+    closed_until: Option<Instant>,
 }
 
 struct HeldSyn {
@@ -43,12 +45,15 @@ impl HoldTable {
         for (front, backends) in &mut rules {
             let before = self.fronts.remove(front);
             let Some(wanted) = backends.clone().filter(|backends| backends.hold.is_some()) else { continue };
-            let was_held = before.filter(|before| warms && before.is_held() && !wanted.targets.is_empty());
+            let closed_until = match &before {
+                Some(before) if closure(&before.wanted) == closure(&wanted) => before.closed_until,
+                _ => closure(&wanted).map(|_| now + CLOSED_FOR),
+            };
+            let was_held = before.filter(|before| warms && before.lacks_endpoints() && !wanted.targets.is_empty());
             let warming_since = was_held.map(|before| before.warming_since.unwrap_or(now));
-            if warming_since.is_some() {
-                *backends = Some(Arc::new(Backends { targets: Vec::new(), ..Backends::clone(&wanted) }));
-            }
-            self.fronts.insert(*front, FrontState { wanted, warming_since });
+            let state = FrontState { wanted, warming_since, closed_until };
+            *backends = Some(state.rules());
+            self.fronts.insert(*front, state);
         }
         rules
     }
@@ -63,9 +68,28 @@ impl HoldTable {
     pub fn finish_warming(&mut self, fronts: &[Frontend]) -> Changed {
         let finish = |front: &Frontend| {
             let state = self.fronts.get_mut(front)?;
-            state.warming_since.take().map(|_| (*front, Some(Arc::clone(&state.wanted))))
+            state.warming_since.take().map(|_| (*front, Some(state.rules())))
         };
         fronts.iter().filter_map(finish).collect_tree()
+    }
+
+    /// When the next closure expires.
+    pub fn next_expiry(&self) -> Option<Instant> {
+        self.fronts.values().filter_map(|state| state.closed_until).min()
+    }
+
+    /// Ends the closures that have expired, and returns the changes for the kernel.
+    pub fn expire_closures(&mut self, now: Instant) -> Changed {
+        let expired = self.fronts.iter_mut().filter_map(|(front, state)| {
+            state.closed_until.take_if(|until| *until <= now).map(|_| (*front, Some(state.rules())))
+        });
+        expired.collect_tree()
+    }
+
+    /// The Services that accept connections again although they are marked as closed.
+    pub fn reopened(&self, now: Instant) -> impl Iterator<Item = &ObjectKey> {
+        let open = self.fronts.values().filter(move |state| state.closed_until.is_none_or(|until| until <= now));
+        open.filter_map(|state| state.wanted.hold.as_ref()).filter_map(|port| port.closure.and(Some(&port.service)))
     }
 
     /// The front that a connection to `address` meets, which is that of a node port if no other matches.
@@ -151,8 +175,28 @@ impl HoldTable {
 
 impl FrontState {
     fn is_held(&self) -> bool {
+        self.closed_until.is_some() || self.lacks_endpoints()
+    }
+
+    fn lacks_endpoints(&self) -> bool {
         self.warming_since.is_some() || self.wanted.is_held()
     }
+
+    /// The backends for the kernel.
+    fn rules(&self) -> Arc<Backends> {
+        let mut backends = Backends::clone(&self.wanted);
+        if self.warming_since.is_some() {
+            backends.targets.clear();
+        }
+        if let Some(port) = &mut backends.hold {
+            port.closure = self.closed_until.and(port.closure);
+        }
+        Arc::new(backends)
+    }
+}
+
+fn closure(backends: &Backends) -> Option<Timestamp> {
+    backends.hold.as_ref()?.closure
 }
 
 #[cfg(test)]
@@ -172,7 +216,11 @@ mod tests {
     }
 
     fn endpoints(count: usize) -> Changed {
-        let hold = Some(HeldPort { service: service(), name: "".into() });
+        closed(count, None)
+    }
+
+    fn closed(count: usize, closure: Option<i64>) -> Changed {
+        let hold = Some(HeldPort { service: service(), name: "".into(), closure: closure.map(Timestamp) });
         let backends = Backends { targets: vec![([10, 244, 0, 9].into(), 8080); count], hold, ..Backends::default() };
         [(FRONT, Some(Arc::new(backends)))].into()
     }
@@ -181,6 +229,20 @@ mod tests {
         let ip = [0x45, 0, 0, 40, 0, 0, 0, 0, 64, 6, 0, 0, 10, 244, 0, 2];
         let rest = [0, 80, 0, 0, 0, 0, 0, 0, 0, 0, 0x50, 2, 0, 0, 0, 0, 0, 0];
         SynPacket::parse(&[&ip[..], &ADDRESS.octets(), &port.to_be_bytes(), &rest].concat()).unwrap()
+    }
+
+    #[test]
+    fn held_connections_are_released_when_the_closure_expires() {
+        let (mut table, now) = (HoldTable::default(), Instant::now());
+        let end = now + CLOSED_FOR;
+        assert_eq!(table.change(&closed(1, Some(1)), true, now), closed(1, Some(1)));
+        table.hold(&service(), FRONT, syn(1), now);
+        table.change(&closed(2, Some(1)), true, now + CLOSED_FOR / 2);
+        assert_eq!((table.take_released(), table.next_expiry(), table.reopened(now).count()), (vec![], Some(end), 0));
+        assert_eq!(table.expire_closures(end), endpoints(2));
+        assert_eq!((table.take_released(), table.reopened(end).count()), (vec![syn(1)], 1));
+        assert_eq!(table.change(&closed(1, Some(1)), true, end), endpoints(1));
+        assert_eq!(table.change(&closed(1, Some(2)), true, end), closed(1, Some(2)));
     }
 
     #[test]

@@ -34,6 +34,7 @@ const OWN: &[&str] = &[
     restart_on_change::DIGEST,
     restart_on_change::RESTARTED_AT,
     crate::sleep::ASLEEP,
+    crate::sleep::deadline::SLEEP_DEADLINE,
 ];
 
 impl Rollout<'_> {

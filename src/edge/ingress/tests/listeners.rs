@@ -225,6 +225,12 @@ async fn streams_are_forwarded_by_destination_address() {
     let mut stream = TcpStream::connect(("127.0.0.2", site.http.port())).await.unwrap();
     stream.write_all(b"x").await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), b'x');
+    let is_used = || !site.proxy.take_traffic().services.is_empty();
+    assert!(is_used() && is_used(), "an open connection is in every report");
+    drop(stream);
+    while is_used() {
+        tokio::task::yield_now().await;
+    }
 
     let socket = crate::sockets::datagrams(0).unwrap();
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -239,6 +245,7 @@ async fn streams_are_forwarded_by_destination_address() {
             udp_echo.send_to(&buffer[..length], from).await.unwrap();
             let length = client.recv(&mut buffer).await.unwrap();
             assert_eq!(&buffer[..length], message);
+            assert!(is_used());
         }
     };
     tokio::select! { biased; outcome = relay => panic!("{outcome:?}"), () = exchange => {} }

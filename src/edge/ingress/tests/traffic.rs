@@ -19,6 +19,7 @@ async fn traffic_is_counted_by_configured_route() {
     ask(address, &format!("GET / HTTP/1.1\r\nHost: unknown.test\r\n{close}\r\n")).await;
 
     let report = proxy.take_traffic();
+    assert_eq!(report.services, [ObjectKey::new(id::SERVICES, "shop", "web")]);
     let routes = report.routes.iter().map(|(owner, counts)| {
         let route = format!("{}/{} {} {}", owner.namespace, owner.ingress, owner.host, owner.service);
         (route, counts.codes.clone(), [counts.requests, counts.in_flight, counts.received_bytes, counts.sent_bytes])

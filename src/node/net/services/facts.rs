@@ -136,7 +136,7 @@ pub enum ProxyRelation {
 impl ServiceFacts {
     /// Whether an endpoint may get new connections. If they can be held, that is better than a pod that is stopping.
     pub fn admits(&self, endpoint: &EndpointFacts) -> bool {
-        self.hold.as_ref().is_none_or(|hold| !hold.closed && !endpoint.terminating)
+        self.hold.is_none() || !endpoint.terminating
     }
 
     /// Whether an endpoint is of the primary family: a dual-stack pod is an endpoint in each.

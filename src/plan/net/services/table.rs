@@ -129,8 +129,9 @@ fn fronts(
     for port in &facts.ports {
         let admitted = services.proxied(key, &port.name).filter(|one| facts.admits(one.endpoint));
         let choice = topology::choose_among(admitted, place);
-        let is_holdable = facts.hold.is_some() && port.protocol == Protocol::Tcp;
-        let hold = is_holdable.then(|| HeldPort { service: key.clone(), name: Arc::clone(&port.name) });
+        let hold = facts.hold.as_ref().filter(|_| port.protocol == Protocol::Tcp);
+        let hold =
+            hold.map(|hold| HeldPort { service: key.clone(), name: Arc::clone(&port.name), closure: hold.closure() });
         // The addresses of a port share a few variants, so endpoints and source ranges are not copied for each.
         let mut variants: Vec<(Variant, Arc<Backends>)> = Vec::new();
         let mut add = |clients, address: IpAddr, port_number, local: bool, sources: &[Cidr]| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 
-use shoal_model::CollectTree as _;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_node::net::Protocol;
 use shoal_node::net::frontends::{Backends, Clients, Frontend, ProxyRole};
 use shoal_node::net::policies::PROXY_MARK;
@@ -100,6 +100,8 @@ fn sets(text: &mut String, NftFamily { suffix, ip, address, .. }: &NftFamily) {
     declare(format!("set guarded{suffix}"), &front);
     declare(format!("set proxied{suffix}"), &front);
     declare(format!("set ahead{suffix}"), &front);
+    declare(format!("set closed{suffix}"), &format!("{front}; flags dynamic,timeout"));
+    declare(format!("set port_closed{suffix}"), "type inet_proto . inet_service; flags dynamic,timeout");
     for protocol in PROTOCOLS {
         declare(
             format!("set allowed{suffix}_{protocol}"),
@@ -260,7 +262,8 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
     let count = lead.targets.len();
     if count > 0 || lead.is_held() {
         let choose = if count > 0 { place.chain(count) } else { "hold".to_owned() };
-        let verdict = format!("goto {}", affinity.as_ref().map(|affinity| affinity.keep(&choose)).unwrap_or(choose));
+        let open = affinity.as_ref().map(|affinity| affinity.keep(&choose)).unwrap_or(choose);
+        let verdict = format!("goto {}{open}", if count > 0 && closure(lead).is_some() { "closed_" } else { "" });
         add(
             if port.is_empty() { format!("to{suffix}_{clients}") } else { format!("ports{suffix}_{clients}") },
             key.clone(),
@@ -318,8 +321,24 @@ pub fn definitions(options: &ServiceOptions, front: &Frontend, lead: &Backends) 
     let rules = format!("{dnat} {key}meta l4proto . th dport . numgen random mod {count} map @{}", place.targets());
     let choose = place.chain(count);
     let mut all = Affinity::of(front, lead).map(|affinity| affinity.definitions(&dnat, &choose)).unwrap_or_default();
+    if closure(lead).is_some() {
+        let open = Affinity::of(front, lead).map_or_else(|| choose.clone(), |affinity| affinity.keep(&choose));
+        let rules = format!("{key}meta l4proto . th dport @{} goto hold\ngoto {open}", closed_element(front).set);
+        all.insert(Definition::Chain(2, format!("closed_{open}")), rules);
+    }
     all.insert(Definition::Chain(0, choose), rules);
     all
+}
+
+/// Identifies the closure of a frontend whose workload is falling asleep.
+pub fn closure(backends: &Backends) -> Option<Timestamp> {
+    backends.hold.as_ref()?.closure
+}
+
+/// A frontend with a [`closure`] holds connections while this element exists, and then uses its endpoints again.
+pub fn closed_element(front: &Frontend) -> Element {
+    let FrontendKey { key, port, suffix, .. } = FrontendKey::of(front);
+    Element::new(format!("{port}closed{suffix}"), key, String::new())
 }
 
 /// Chains for the counts of endpoints that most services have. A rule takes `nft` over a second to add where there are 100,000 elements,
