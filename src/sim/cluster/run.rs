@@ -302,3 +302,6 @@ fn summary(history: &History, fleet: &Fleet, faults: u32) -> ClusterSummary {
         simulated: fleet.hand.at(),
     }
 }
+
+#[cfg(test)]
+mod link_tests;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::users::{NAMESPACE, UNFENCED_SET, WEB, WEB_REPLICAS, apps};
 use crate::client::Client;
 use shoal_actors::autoscaling::host::HostTerm;
-use shoal_actors::network::hold::calls::{ActivityCalls, WakeCalls};
+use shoal_actors::network::hold::calls::{ActivityCalls, ActivityReport, WakeCalls};
 use shoal_actors::node::Core;
 use shoal_actors::resizer::{self, DemandSource, NamespaceDemand};
 use shoal_actors::supervisor::Child;
@@ -31,7 +31,7 @@ use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::history::query::HourlyDemand;
 use shoal_plan::history::recommend::ContainerDemand;
 use shoal_plan::history::{SLOTS_PER_HOUR, slot_of};
-use shoal_plan::net::hold::{IdleTracker, NodeActivity, TrafficObservation};
+use shoal_plan::net::hold::{IdleTracker, TrafficObservation};
 use shoal_plan::select;
 use shoal_runtime::hollow::{HollowLoad, HollowMachine};
 use shoal_store::Store;
@@ -141,9 +141,10 @@ impl NodeTraffic {
 
 #[async_trait]
 impl Handler<ActivityCalls> for NodeTraffic {
-    async fn handle(&self, _from: &NodeId, _revision: Revision) -> Result<Result<NodeActivity, String>, Rejection> {
+    async fn handle(&self, _from: &NodeId, _revision: Revision) -> Result<Result<ActivityReport, String>, Rejection> {
         let seen = TrafficObservation { is_busy: self.has_client(), ..Default::default() };
-        Ok(Ok(self.idle.lock().observe(self.started.elapsed(), [(sleeping_service(), seen)].into())))
+        let activity = self.idle.lock().observe(self.started.elapsed(), [(sleeping_service(), seen)].into());
+        Ok(Ok(ActivityReport { idle: activity.idle, is_complete: true }))
     }
 }
 

@@ -18,7 +18,7 @@ use shoal_kube::json::list;
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, Scope};
 use shoal_plan::cluster::fencing::UNREACHABLE;
-use shoal_runtime::Phase;
+use shoal_runtime::{ContainerId, Phase};
 use shoal_store::{Record, Store};
 
 /// Breaches that are kept; more say nothing new.
@@ -41,21 +41,32 @@ pub struct Census {
     /// Where each pod that must not run twice was last, and whether its node's process ran there.
     last: BTreeMap<String, (Slot, String, bool)>,
     asked: SimTime,
+    /// The running containers of the machines that are awake, and the copies of each at-most-one pod among them.
+    containers: Vec<(Slot, ContainerId)>,
+    places: BTreeMap<String, BTreeSet<(Slot, String)>>,
 }
 
 impl Census {
     /// Looks at all machines: writes down what runs twice and must not, and what pods have met.
     pub fn look(&mut self, fleet: &Fleet) {
-        let mut places: BTreeMap<String, BTreeSet<(Slot, String)>> = BTreeMap::new();
-        for one in running(fleet) {
-            if let Some(identity) = identity(&one.pod) {
-                places.entry(identity).or_default().insert((one.slot, format!("{}/{}", one.uid, one.container)));
+        let mut places = std::mem::take(&mut self.places);
+        let is_awake = |slot: Slot| fleet.sites.get(slot).is_some_and(|site| !site.asleep);
+        let containers = fleet.pod_audit.running.iter().filter(|(slot, _)| is_awake(*slot));
+        // Listing the containers with their labels is expensive, and few time slices change them.
+        if !containers.clone().eq(&self.containers) {
+            self.containers = containers.cloned().collect();
+            places.clear();
+            for one in running(fleet) {
+                if let Some(identity) = identity(&one.pod) {
+                    places.entry(identity).or_default().insert((one.slot, format!("{}/{}", one.uid, one.container)));
+                }
             }
         }
         for (identity, places) in places.iter().filter(|(_, places)| places.len() > 1) {
             double(fleet, format!("{identity} runs as {places:?} at {:?}", fleet.hand.at()));
         }
         self.compare(fleet, &places);
+        self.places = places;
         if fleet.hand.at() >= self.asked + ASK_EVERY {
             self.asked = fleet.hand.at();
             declared(fleet);
