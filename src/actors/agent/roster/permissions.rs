@@ -27,6 +27,8 @@ impl Roster {
         let wanted = self.pods.values().any(|entry| entry.tolerated.is_some());
         self.fence.ask(wanted, &self.myself, &mut self.tasks);
         self.parts.deadlines.retain(|uid| self.pods.contains_key(uid));
+        // Read before the lease, so that a stall in this function cannot lengthen a deadline.
+        let uptime = self.parts.runtime.uptime();
         let lease = self.fence.lease();
         // An earlier process may have set a deadline for a pod that is recorded as not fenced.
         let may_have_deadline = |entry: &&mut Entry| {
@@ -45,9 +47,7 @@ impl Roster {
                 _ if state.is_updating => continue,
                 RuntimeDeadline::Cancel if !state.is_cancelled || (is_due && is_extended(&entry.object)) => None,
                 // However late it gets there, it is the time that was meant.
-                RuntimeDeadline::Within(left) if is_due || state.is_cancelled => {
-                    Some(self.parts.runtime.uptime() + left)
-                }
+                RuntimeDeadline::Within(left) if is_due || state.is_cancelled => Some(uptime + left),
                 _ => continue,
             };
             entry.held = Some(Instant::now());
