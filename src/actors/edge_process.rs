@@ -156,6 +156,9 @@ impl EdgeSupervisor {
         let error = match self.launcher.start(&sockets, source.full()).await {
             Ok((link, status)) => {
                 tracing::info!(pid = link.greeting.pid, is_handover = running.is_some(), "started the edge process");
+                if running.is_some() {
+                    self.handle.traffic.note_handover();
+                }
                 self.handle.publish(link.greeting.pid, status, source.is_advertised());
                 return Ok((link, None));
             }
