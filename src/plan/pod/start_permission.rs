@@ -3,6 +3,8 @@
 //! A node keeps running containers on the strength of its local store. After a boot that store can be of any age, and
 //! the cluster may have replaced a pod in the meantime. A pod that must not run twice therefore needs a confirmation.
 
+mod wait;
+
 use k8s_openapi::api::core::v1::{Node, Pod, Volume};
 
 use super::claims;
@@ -14,45 +16,11 @@ use crate::storage::node_volume::{HOST_PATH, STATIC_LOCAL};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
+pub use wait::StartWait;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The controllers whose pods are interchangeable, so that a surplus pod does no harm.
 const STATELESS_CONTROLLERS: [&str; 3] = ["ReplicaSet", "ReplicationController", "DaemonSet"];
-
-/// Why a node neither starts a pod nor mounts its volumes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StartWait {
-    /// The cluster has not confirmed that the pod still belongs to this node.
-    Confirmation,
-    /// The taint tells the cluster that the machine is off, so the pod can be replaced at any moment.
-    OutOfService,
-    /// The node keeps the containers of a lost store, which may use the same data.
-    Restore,
-}
-
-impl StartWait {
-    /// The reason in the status of a waiting container.
-    pub fn reason(self) -> &'static str {
-        match self {
-            Self::Confirmation => "AwaitingConfirmation",
-            Self::OutOfService => "NodeOutOfService",
-            Self::Restore => "AwaitingRestore",
-        }
-    }
-
-    /// The message beside [`Self::reason`].
-    pub fn message(self) -> &'static str {
-        match self {
-            Self::Confirmation => "the cluster has not yet confirmed that the pod still belongs to this node",
-            Self::OutOfService => "the node has the taint node.kubernetes.io/out-of-service",
-            Self::Restore => {
-                "the node keeps the containers of its former store for up to an hour and starts no other pod; run \
-                 `shoal restore FILE`, or discard them and their emptyDir volumes with `sudo shoal down` and start \
-                 the node again"
-            }
-        }
-    }
-}
 
 /// Whether a second copy of `pod` could do harm. A claim that `get` cannot resolve counts as shared storage.
 pub fn must_not_run_twice(pod: &Object, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> bool {
