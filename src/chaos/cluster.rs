@@ -30,8 +30,12 @@ pub struct Cluster {
     pub machines: Vec<Machine>,
     /// The ground.
     pub ground: TestBed,
-    kubeconfig: String,
-    logs: Option<PathBuf>,
+    /// The binary under test.
+    pub program: PathBuf,
+    /// The text of the administrator's kubeconfig.
+    pub kubeconfig: String,
+    /// The directory in which the logs are saved at the end.
+    pub logs: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -41,12 +45,14 @@ impl Cluster {
     /// Where a node cannot be started, ends, or is not Ready in time.
     pub async fn found(scenario: &Scenario, ground: TestBed, flags: &ChaosRunFlags) -> Result<Self, Failure> {
         let program = flags.node_binary.clone().map_or_else(std::env::current_exe, std::fs::canonicalize)?;
+        let old = flags.old_binary.as_ref().map_or_else(|| Ok(program.clone()), std::fs::canonicalize)?;
         let machines = ground
             .plots()
             .iter()
-            .map(|plot| Machine::new(plot.clone(), scenario, program.clone()))
+            .zip([&old, &program].into_iter().cycle())
+            .map(|(plot, program)| Machine::new(plot.clone(), scenario, program.clone()))
             .collect::<Result<_, _>>()?;
-        let mut cluster = Self { machines, ground, kubeconfig: String::new(), logs: flags.logs.clone() };
+        let mut cluster = Self { machines, ground, program, kubeconfig: String::new(), logs: flags.logs.clone() };
         cluster.ground.prepare_cuts().await?;
         cluster.start(scenario).await?;
         for archive in &flags.image {
@@ -74,7 +80,8 @@ impl Cluster {
         self.wait_with(&doors, "the quorum is not complete", quorum_is_complete).await
     }
 
-    fn machine(&mut self, nth: usize) -> Result<&mut Machine, Failure> {
+    /// The machine with this index.
+    pub fn machine(&mut self, nth: usize) -> Result<&mut Machine, Failure> {
         self.machines
             .get_mut(nth)
             .ok_or_else(|| Failure::new(format!("node {} does not exist", Scenario::node_name(nth))))

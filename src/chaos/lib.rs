@@ -5,6 +5,7 @@
 //! `machine` a node's process, `cluster` all of them, `node_api` a node's API, `load` the clients, `faults` what goes wrong,
 //! `damage` what becomes of disks, `deletions` a user who deletes what the cluster needs, `impostor` who has a node's identity, `processes` all that runs of a node, `ending` the last look, `recorder` writes the history.
 //! `workloads` runs applications and their clients, and `slow_disk` delays syncs.
+//! `operator` runs the scenarios whose steps come from a seed.
 
 mod check;
 mod cluster;
@@ -18,6 +19,7 @@ mod impostor;
 mod load;
 mod machine;
 mod node_api;
+mod operator;
 mod processes;
 mod recorder;
 mod report;
@@ -58,7 +60,13 @@ pub fn run(flags: &ChaosFlags) -> Result<ExitCode, Failure> {
     check_inputs(&scenario, flags)?;
     let dir =
         flags.data.clone().unwrap_or_else(|| std::env::temp_dir().join(format!("shoal-chaos-{}", std::process::id())));
-    let (began, history) = on_the_ground(scenario.clone(), dir, flags.clone())?;
+    if let Some(wanted) = &scenario.operator {
+        let report = on_the_ground(&scenario, dir, |ground| operator::run(&scenario, wanted, ground, flags))?;
+        let _ = std::io::stdout().write_all(table::checks(&report.checks).as_bytes());
+        write(flags.json.as_deref(), || Ok(serde_json::to_string_pretty(&report)? + "\n"))?;
+        return Ok(if report.passed { ExitCode::SUCCESS } else { ExitCode::from(FAILED) });
+    }
+    let (began, history) = on_the_ground(&scenario, dir, |ground| drive(&scenario, ground, flags))?;
     let report = Report::of(&scenario, began, &history);
     // Nobody may be reading any more; the files and the exit code are still wanted.
     let _ = std::io::stdout().write_all(table::render(&report).as_bytes());
@@ -113,7 +121,14 @@ fn preflight(flags: &ChaosRunFlags) -> Result<(), Failure> {
 
 /// Checks the files and programs that this particular scenario needs.
 fn check_inputs(scenario: &Scenario, flags: &ChaosRunFlags) -> Result<(), Failure> {
-    if let Some(missing) = flags.image.iter().chain(&flags.node_binary).find(|file| !file.is_file()) {
+    if scenario.operator.is_none() && flags.seed.is_some() {
+        return Err(Failure::usage("--seed needs a scenario with an [operator] table"));
+    }
+    if scenario.operator.is_some() && flags.html.is_some() {
+        return Err(Failure::usage("a scenario with an [operator] table has no HTML report; use --json"));
+    }
+    let mut files = flags.image.iter().chain(&flags.node_binary).chain(&flags.old_binary);
+    if let Some(missing) = files.find(|file| !file.is_file()) {
         return Err(Failure::new(format!("{} is not a file", missing.display())));
     }
     let database = scenario.workloads.as_ref().and_then(|workloads| workloads.database_image.as_ref());
@@ -131,26 +146,28 @@ fn check_inputs(scenario: &Scenario, flags: &ChaosRunFlags) -> Result<(), Failur
 }
 
 /// Runs everything on a thread of its own, which alone stands in the network of the clients.
-fn on_the_ground(
-    scenario: Scenario,
+fn on_the_ground<T: Send, F: Future<Output = Result<T, Failure>>>(
+    scenario: &Scenario,
     dir: PathBuf,
-    flags: ChaosRunFlags,
-) -> Result<(String, history::ChaosHistory), Failure> {
+    work: impl FnOnce(TestBed) -> F + Send,
+) -> Result<T, Failure> {
     let job = move || {
-        let ground = TestBed::lay(&scenario, dir)?;
+        let ground = TestBed::lay(scenario, dir)?;
         ground.enter()?;
         client::run(async {
             let mut terminate = signal(SignalKind::terminate())?;
             let mut interrupt = signal(SignalKind::interrupt())?;
             tokio::select! {
-                outcome = drive(&scenario, ground, &flags) => outcome,
+                outcome = work(ground) => outcome,
                 _ = terminate.recv() => Err(interrupted()),
                 _ = interrupt.recv() => Err(interrupted()),
             }
         })
     };
-    let thread = std::thread::Builder::new().name("chaos".into()).spawn(job)?;
-    thread.join().map_err(|_| Failure::new("the run panicked; its cluster was removed"))?
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("chaos".into()).spawn_scoped(scope, job)?;
+        thread.join().map_err(|_| Failure::new("the run panicked; its cluster was removed"))?
+    })
 }
 
 fn interrupted() -> Failure {

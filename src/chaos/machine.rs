@@ -37,7 +37,8 @@ const PIECES: [usize; 2] = [1 << 20, 4096];
 pub struct Machine {
     /// Where it stands.
     pub plot: Plot,
-    program: PathBuf,
+    /// The installed binary.
+    pub program: PathBuf,
     /// The node's `run` setting.
     run: PathBuf,
     slow_disk: Option<SlowDisk>,
@@ -85,6 +86,7 @@ impl Machine {
         let mut command = self.shoal()?;
         command.args(["up", "--name", &self.plot.name]).arg("--data").arg(&self.plot.data);
         command.arg("--config").arg(&self.config).args(self.settings.iter().flat_map(|pair| ["--set", pair]));
+        command.envs(std::env::var_os("SHOAL_MUTANT").map(|fault| ("SHOAL_MUTANT", fault)));
         if let Some((at, token)) = join {
             command.args(["--join", at]).env(shoal_cli::settings::TOKEN_VARIABLE, token);
         }

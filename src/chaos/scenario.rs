@@ -68,6 +68,31 @@ pub struct Scenario {
     /// What goes wrong.
     #[serde(default)]
     pub fault: Vec<Fault>,
+    /// A seeded sequence of an operator's actions and faults, instead of `workloads` and `fault`.
+    #[serde(default)]
+    pub operator: Option<Operator>,
+}
+
+/// The `[operator]` table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Operator {
+    /// The number of episodes, each of which ends with a healthy cluster.
+    pub episodes: u8,
+    /// The time that a node may take to act on a change.
+    #[serde(deserialize_with = "duration")]
+    pub notice: Duration,
+}
+
+impl Operator {
+    fn check(&self, scenario: &Scenario) -> Result<(), String> {
+        demand((2..=50).contains(&self.episodes), "operator.episodes must be a number from 2 to 50")?;
+        demand(self.notice <= scenario.settle, "operator.notice must not exceed settle")?;
+        let has_machines = scenario.nodes == 4 && scenario.runtime == Runtime::Embedded && scenario.disk.is_some();
+        demand(has_machines, "operator needs 4 nodes, the embedded runtime and `disk`")?;
+        demand(scenario.load.every >= Duration::from_millis(100), "operator needs a load.every of at least 100ms")?;
+        demand(scenario.fault.is_empty() && scenario.workloads.is_none(), "operator has its own faults and workloads")
+    }
 }
 
 /// What runs containers.
@@ -231,6 +256,7 @@ impl Scenario {
         )?;
         demand(self.disk.is_none_or(|bytes| DISK_BYTES.contains(&bytes)), "disk must be a size from 64Mi to 4Gi")?;
         self.load.check()?;
+        self.operator.iter().try_for_each(|operator| operator.check(self))?;
         self.workloads.iter().try_for_each(|workloads| workloads.check(self))?;
         let serves = self.runtime == Runtime::Embedded && self.load.deployments > 0;
         demand(
@@ -379,6 +405,7 @@ mod tests {
                 "join-again",
                 "lie",
                 "machine-death",
+                "operator",
                 "pauses",
                 "poison",
                 "rollback",
@@ -427,6 +454,8 @@ mod tests {
         fault(&format!("{slow}\ndelay = \"1s\""), "accepted");
         fault(&format!("{slow}\ndelay = \"1m\""), "delay must be a duration from");
         fault(&format!("{}\ndelay = \"1s\"", slow.replace("slow-disk", "kill")), "other faults take none");
+        check("[operator]\nepisodes = 1\nnotice = \"1s\"\n", "operator.episodes must be");
+        check("[operator]\nepisodes = 2\nnotice = \"1s\"\n", "operator needs 4 nodes");
         check("[workloads]\n", "workloads need runtime");
         let workloads =
             |text: &str, expect: &str| check(&format!("runtime = \"embedded\"\n[workloads]\n{text}\n"), expect);

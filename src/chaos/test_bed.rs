@@ -4,6 +4,7 @@
 //! The bridge's namespace is also where clients stand (`enter`): nothing of a run is in the machine's own network, and a
 //! cut between nodes cuts no client off.
 
+pub mod disk;
 pub mod program;
 
 use std::collections::BTreeSet;
@@ -88,6 +89,9 @@ impl TestBed {
         self.plots.push(plot.clone());
         plot.connect(&self.namespace, address(scenario, 1))?;
         if let Some(bytes) = scenario.disk {
+            if scenario.operator.is_some() {
+                return disk::create(&plot.dir.join("disk.img"), bytes, &plot.data);
+            }
             let options = format!("size={bytes},mode=0700");
             mount(Some("shoal-chaos"), &plot.data, Some("tmpfs"), MsFlags::MS_NOSUID, Some(options.as_str()))
                 .map_err(|error| Failure::from(error).context("failed to mount a tmpfs"))?;
@@ -102,6 +106,11 @@ impl TestBed {
     pub fn enter(&self) -> Result<(), Failure> {
         let file = File::open(program::pin(&self.namespace))?;
         Ok(setns(&file, CloneFlags::CLONE_NEWNET)?)
+    }
+
+    /// The directory of the run.
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// The nodes' plots.

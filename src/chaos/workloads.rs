@@ -2,9 +2,9 @@
 //!
 //! `manifests` defines them, `clients` and `postgres` use them, `observe` reads their state from the API.
 
-mod clients;
+pub mod clients;
 pub mod manifests;
-mod observe;
+pub mod observe;
 mod postgres;
 
 use std::collections::BTreeSet;
@@ -156,7 +156,8 @@ async fn ready_pods(api: &NodeApi, count: usize) -> Result<Vec<PodRecord>, Strin
     Err(format!("{ready} of {count} pods are ready; not ready: {}", waiting.join(", ")))
 }
 
-async fn create(api: &NodeApi, (path, object): &WorkloadObject) -> Result<(), String> {
+/// Creates an object unless it exists.
+pub async fn create(api: &NodeApi, (path, object): &WorkloadObject) -> Result<(), String> {
     match api.ask(Method::POST, path, Some((JSON, object))).await {
         ApiOutcome::Done { .. } | ApiOutcome::Refused(409, _) => Ok(()),
         other => Err(format!("POST {path}: {other:?}")),

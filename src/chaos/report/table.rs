@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::{Report, millis, or_dash};
+use crate::check::Verdict;
 use crate::figures::KindFigures;
 use shoal_cli::get::table::ObjectTable;
 
@@ -37,7 +38,7 @@ pub fn render(report: &Report) -> String {
     for note in &report.notes {
         let _ = writeln!(out, "note: {note}");
     }
-    out.push_str(&checks(report));
+    out.push_str(&checks(&report.checks));
     out
 }
 
@@ -94,13 +95,14 @@ fn reasons(report: &Report) -> String {
     format!("{}\n", ObjectTable::plain(&["failures", "code", "why"], rows.collect()).render(false))
 }
 
-fn checks(report: &Report) -> String {
-    let rows = report.checks.iter().map(|check| {
+/// The table of the checks, followed by their violations.
+pub fn checks(checks: &[Verdict]) -> String {
+    let rows = checks.iter().map(|check| {
         let word = if check.holds() { "holds" } else { "BROKEN" };
         vec![check.title().to_owned(), word.into(), check.examined.to_string(), check.breaches.to_string()]
     });
     let mut out = ObjectTable::plain(&["check", "verdict", "examined", "breaches"], rows.collect()).render(false);
-    for check in report.checks.iter().filter(|check| !check.holds()) {
+    for check in checks.iter().filter(|check| !check.holds()) {
         let _ = writeln!(out, "\nBROKEN: {}", check.title());
         for told in &check.told {
             let _ = writeln!(out, "  {told}");

@@ -78,7 +78,8 @@ pub async fn nft(namespace: &str, script: &str) -> Result<(), Failure> {
     bounded(command, QUICK).await.map(drop).map_err(|failure| failure.context("nft"))
 }
 
-fn outcome(output: &Output) -> Result<String, Failure> {
+/// The standard output of a command that succeeded, or else all of its output as the error.
+pub fn outcome(output: &Output) -> Result<String, Failure> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
         return Ok(text(&output.stdout));

@@ -97,18 +97,23 @@ pub async fn execute(node: Ipv4Addr, statement: &str) -> Result<Vec<String>, Str
 
 /// Requests the web page from a node's Ingress proxy.
 pub async fn get_page(node: Ipv4Addr, limit: Duration) -> Result<(), String> {
+    let response = http_get(node, 80, limit).await?;
+    if response.starts_with("HTTP/1.1 200") && response.contains(WEB_TEXT) {
+        return Ok(());
+    }
+    Err(format!("unexpected response {:?}", response.lines().next().unwrap_or_default()))
+}
+
+/// Requests `/` of the web host at a port of a node, and returns the whole response.
+pub async fn http_get(node: Ipv4Addr, port: u16, limit: Duration) -> Result<String, String> {
     let exchange = async {
-        let mut stream = TcpStream::connect((node, 80)).await?;
+        let mut stream = TcpStream::connect((node, port)).await?;
         stream.write_all(format!("GET / HTTP/1.1\r\nHost: {WEB}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
         let mut response = String::new();
         stream.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
         Ok(response)
     };
-    let response = with_timeout(limit, exchange).await?;
-    if response.starts_with("HTTP/1.1 200") && response.contains(WEB_TEXT) {
-        return Ok(());
-    }
-    Err(format!("unexpected response {:?}", response.lines().next().unwrap_or_default()))
+    with_timeout(limit, exchange).await
 }
 
 async fn with_timeout<T>(limit: Duration, request: impl Future<Output = io::Result<T>>) -> Result<T, String> {

@@ -135,20 +135,20 @@ fn spread(app: &str) -> Value {
     }] })
 }
 
-fn selector(app: &str) -> Value {
+pub fn selector(app: &str) -> Value {
     json!({ "matchLabels": { "app": app } })
 }
 
-fn template(app: &str, spec: Value) -> Value {
+pub fn template(app: &str, spec: Value) -> Value {
     json!({ "metadata": { "labels": { "app": app } }, "spec": spec })
 }
 
-fn object(api_version: &str, kind: &str, plural: &str, name: &str, spec: Value) -> WorkloadObject {
+pub fn object(api_version: &str, kind: &str, plural: &str, name: &str, spec: Value) -> WorkloadObject {
     let metadata = json!({ "name": name, "labels": { "app": name } });
     (path(api_version, plural), json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec }))
 }
 
-fn with(mut object: Value, key: &str, value: Value) -> Value {
+pub fn with(mut object: Value, key: &str, value: Value) -> Value {
     if let Some(fields) = object.as_object_mut() {
         fields.insert(key.into(), value);
     }

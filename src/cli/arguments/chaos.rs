@@ -56,4 +56,10 @@ pub struct ChaosRunFlags {
     /// Run the nodes with this `shoal` binary, for example another release [default: this binary]
     #[arg(long, value_name = "FILE")]
     pub node_binary: Option<PathBuf>,
+    /// Run every other node, starting with the first, with this binary of an earlier release
+    #[arg(long, value_name = "FILE")]
+    pub old_binary: Option<PathBuf>,
+    /// Seed that chooses the steps of a scenario with an operator [default: 1]
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
 }

@@ -1,0 +1,173 @@
+//! The sequence of steps of a run, as a pure function of its seed.
+//!
+//! A plan is a series of episodes. Each starts and ends with a healthy cluster of all machines. A machine that a fault
+//! hits is *lost* until [`Step::Reconnect`].
+
+use rand::Rng as _;
+use shoal_world::entropy::{Entropy as _, Rng, SeededEntropy};
+
+/// The kinds of episodes. The first `FAULT_KINDS` make a machine unreachable.
+const KINDS: u64 = 10;
+const FAULT_KINDS: u64 = 7;
+/// An upgrade is expensive, so only the multiples of this number have one.
+const UPGRADE_EVERY: u64 = 5;
+
+/// A machine, chosen when the step starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    Leader,
+    Follower,
+    /// The machine of the StatefulSet pod with a local volume.
+    Database,
+    /// The machine of the StatefulSet pod on shared storage.
+    Ledger,
+    /// The machine of the fenced pod.
+    Fenced,
+}
+
+/// The peers that the lost machines reach when they boot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BootNetwork {
+    Connected,
+    Isolated,
+    EachOther,
+}
+
+/// An operator's action, a fault, or an observation. `docs/internals/chaos.md` describes each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Deploy,
+    Drain(Subject),
+    Leave(Subject),
+    OutOfService,
+    ForceLeave,
+    Join,
+    Recover,
+    Backup,
+    Restore,
+    Demote(Subject),
+    Promote,
+    Upgrade,
+    PowerOff(Subject),
+    /// Powers off all voters except this one.
+    LoseQuorum(Subject),
+    Cut(Subject),
+    HangDisk(Subject),
+    HangDiskAndCut(Subject),
+    SwitchOn(BootNetwork),
+    Reconnect,
+    Settle,
+    Scale,
+}
+
+/// Returns the steps of a seed. Consecutive seeds start with consecutive kinds of episodes; the rest is random.
+pub fn steps(seed: u64, episodes: u8) -> Vec<Step> {
+    let rng = &mut SeededEntropy::new(seed).fork();
+    let first = seed.wrapping_sub(1) % KINDS;
+    let mut steps = vec![Step::Deploy, Step::Settle];
+    steps.extend(episode(first, seed, rng));
+    if seed.is_multiple_of(UPGRADE_EVERY) {
+        steps.extend([Step::Upgrade, Step::Settle]);
+    }
+    for index in 1..episodes {
+        let kinds = if index == 1 && first >= FAULT_KINDS { FAULT_KINDS } else { KINDS };
+        let (before, after) = match rng.random_range(0..3_u8) {
+            0 => (vec![Step::Backup], vec![Step::Restore, Step::Settle]),
+            1 => (vec![Step::Demote(any_subject(rng)), Step::Settle], vec![Step::Promote, Step::Settle]),
+            _ => (Vec::new(), Vec::new()),
+        };
+        let (kind, variant) = (rng.random_range(0..kinds), rng.random());
+        steps.extend([before, episode(kind, variant, rng), after].concat());
+    }
+    steps.push(Step::Scale);
+    steps
+}
+
+fn episode(kind: u64, variant: u64, rng: &mut Rng) -> Vec<Step> {
+    use BootNetwork::{Connected, EachOther, Isolated};
+    use Step::{ForceLeave, Join, LoseQuorum, OutOfService, PowerOff, Reconnect, Recover, SwitchOn};
+    let subject = any_subject(rng);
+    let survivor = if rng.random() { Subject::Leader } else { Subject::Follower };
+    let boot_one = SwitchOn(if rng.random() { Connected } else { Isolated });
+    let boot_voters = SwitchOn(match variant % 3 {
+        0 => Isolated,
+        1 => Connected,
+        _ => EachOther,
+    });
+    let mut steps = match kind {
+        0 => vec![LoseQuorum(survivor), Recover, ForceLeave, boot_voters, Reconnect, Join],
+        1 => vec![PowerOff(Subject::Ledger), OutOfService, SwitchOn(Isolated), Reconnect],
+        2 => vec![Step::HangDiskAndCut(Subject::Fenced), Reconnect],
+        3 => vec![PowerOff(subject), OutOfService, ForceLeave, boot_one, Reconnect, Join],
+        4 => vec![PowerOff(subject), boot_one, Reconnect],
+        5 => vec![Step::Cut(subject), Reconnect],
+        6 if (variant / KINDS).is_multiple_of(2) => vec![LoseQuorum(survivor), boot_one, Reconnect],
+        6 => vec![LoseQuorum(survivor), Recover, boot_voters, Reconnect],
+        7 => vec![Step::Drain(subject)],
+        8 => vec![Step::Leave(subject), Join],
+        _ => vec![Step::HangDisk(subject), Reconnect],
+    };
+    steps.push(Step::Settle);
+    steps
+}
+
+fn any_subject(rng: &mut Rng) -> Subject {
+    match rng.random_range(0..5_u8) {
+        0 => Subject::Leader,
+        1 => Subject::Follower,
+        2 => Subject::Database,
+        3 => Subject::Ledger,
+        _ => Subject::Fenced,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Scenario;
+
+    fn shipped(seed: u64) -> Vec<Step> {
+        let scenario = Scenario::parse(include_str!("../../../config/chaos/operator.toml")).unwrap();
+        steps(seed, scenario.operator.unwrap().episodes)
+    }
+
+    #[test]
+    fn twenty_seeds_cover_every_action_and_fault() {
+        let all = format!("{:?}", (1..=20).flat_map(shipped).collect::<Vec<_>>());
+        let expected = "Join Drain Leave OutOfService ForceLeave Recover Backup Restore Demote Promote Upgrade PowerOff \
+                        LoseQuorum Cut HangDisk( HangDiskAndCut SwitchOn(Connected) SwitchOn(Isolated) SwitchOn(EachOther)";
+        for step in expected.split_whitespace() {
+            assert!(all.contains(&format!(" {step}")), "no seed has {step}");
+        }
+    }
+
+    #[test]
+    fn the_seeds_of_the_planted_faults_start_with_their_situations() {
+        assert_eq!(shipped(1)[3..6], [Step::Recover, Step::ForceLeave, Step::SwitchOn(BootNetwork::Connected)]);
+        let stale_boot = [Step::PowerOff(Subject::Ledger), Step::OutOfService, Step::SwitchOn(BootNetwork::Isolated)];
+        assert_eq!(shipped(2)[2..5], stale_boot);
+        assert_eq!(shipped(3)[2], Step::HangDiskAndCut(Subject::Fenced));
+    }
+
+    #[test]
+    fn plans_are_reproducible_and_bring_every_machine_back() {
+        for seed in 0..200 {
+            let plan = steps(seed, 4);
+            assert_eq!(plan, steps(seed, 4));
+            assert_ne!(plan, steps(seed + 1, 4));
+            let (mut is_off, mut is_lost, mut is_removed) = (false, false, false);
+            for step in plan {
+                match step {
+                    Step::PowerOff(_) | Step::LoseQuorum(_) => (is_off, is_lost) = (true, true),
+                    Step::Cut(_) | Step::HangDisk(_) | Step::HangDiskAndCut(_) => is_lost = true,
+                    Step::Leave(_) | Step::ForceLeave => is_removed = true,
+                    Step::Recover | Step::OutOfService => assert!(is_off, "seed {seed}"),
+                    Step::SwitchOn(_) => is_off = false,
+                    Step::Reconnect => is_lost = false,
+                    Step::Join => is_removed = false,
+                    _ => assert!(!is_off && !is_lost && !is_removed, "seed {seed}: {step:?}"),
+                }
+            }
+        }
+    }
+}
