@@ -13,6 +13,7 @@ mod node_parts;
 pub mod rejoin;
 pub mod remembered;
 pub mod restart;
+pub mod standing;
 mod undo;
 
 use std::collections::BTreeSet;

@@ -27,6 +27,7 @@ use super::failure::Failure;
 use super::settings::SYSTEM_DATA;
 use super::{control, started};
 use shoal_actors::node::boot::ADMIN_KUBECONFIG;
+use shoal_actors::node::standing::out::OutRecord;
 use shoal_actors::settings::NodeSettings;
 
 /// How long a write waits for a new cluster to create its system namespaces.
@@ -244,7 +245,7 @@ pub fn own_node(flags: &ClientFlags) -> Result<Option<NodeSettings>, Failure> {
     let data = flags.data.as_deref().map(|data| data.display().to_string());
     let settings = started::settings(None, data.as_deref())?;
     let answers = || std::os::unix::net::UnixStream::connect(control::path(&settings.run)).is_ok();
-    Ok((data.is_some() || answers()).then_some(settings))
+    Ok((data.is_some() || answers() || OutRecord::load(&settings.data).is_some()).then_some(settings))
 }
 
 /// The same, for a command that the API can answer as well: who has a kubeconfig in the environment means the cluster.

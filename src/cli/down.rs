@@ -20,12 +20,13 @@ use super::install::unit;
 use super::lock::{Error as LockError, NodeLock};
 use super::{client, started};
 use shoal_actors::node::boot::platform;
+use shoal_actors::node::standing::reset;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_runtime::logs::var_log::VarLog;
 use shoal_runtime::network::bridge::BridgeNetwork;
-use shoal_runtime::{cgroup, mounts, volume};
+use shoal_runtime::{ContainerRuntime, cgroup, mounts, volume};
 use shoal_world::World;
-use shoal_world::clock::SystemClock;
+use shoal_world::clock::{Clock as _, SystemClock};
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SystemEntropy;
 
@@ -39,6 +40,8 @@ const POLL: Duration = Duration::from_millis(50);
 pub enum DownMode {
     /// Nothing.
     Stop,
+    /// The membership, which is set aside.
+    Reset,
     /// The data directory.
     Purge,
     /// The run directory and the node's own data. With `is_on_host`, also the state that a host's nodes share.
@@ -55,6 +58,14 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
     if purge::is_foreign(&settings.data) {
         println!("nothing to do: {} is not the data directory of a node", settings.data.display());
         return Ok(ExitCode::SUCCESS);
+    }
+    if flags.reset {
+        let effects = [
+            "its pods stop; local volumes and images stay".to_owned(),
+            "its keys and store are set aside; if it has the only replica, the cluster then needs a backup".to_owned(),
+        ];
+        flags.confirmation.ask(&format!("Node {} will give up its membership:", settings.name), &effects)?;
+        return take_down(&settings, DownMode::Reset).map(|()| ExitCode::SUCCESS);
     }
     if flags.purge && flags.confirmation.is_needed() {
         inventory::warn_if_member(&settings);
@@ -82,7 +93,7 @@ pub fn take_down(settings: &NodeSettings, mode: DownMode) -> Result<(), Failure>
     let marker = marker::DownMarker::create(&settings.run);
     // First, or systemd restarts the process that is stopped next.
     if !matches!(mode, DownMode::Uninstall { is_on_host: false, .. }) {
-        unit::stop(data, NodeLock::holder(data), mode != DownMode::Stop)?;
+        unit::stop(data, NodeLock::holder(data), !matches!(mode, DownMode::Stop | DownMode::Reset))?;
     }
     // Held to the end: a node that starts in the meantime must not see a half-removed directory.
     let _lock = stop_process(data)?;
@@ -105,8 +116,11 @@ pub fn take_down(settings: &NodeSettings, mode: DownMode) -> Result<(), Failure>
     if is_uninstall {
         mounts::run_directory::remove(&settings.run).map_err(|error| failed(&settings.run, error))?;
     }
+    if mode == DownMode::Reset {
+        return reset_membership(settings);
+    }
     if keeps_data {
-        let hint = if is_uninstall { "" } else { " (--purge deletes it)" };
+        let hint = if is_uninstall { "" } else { " (--purge deletes it, including local volumes)" };
         println!("the node is down; its data remains in {}{hint}", data.display());
         return Ok(());
     }
@@ -117,7 +131,17 @@ pub fn take_down(settings: &NodeSettings, mode: DownMode) -> Result<(), Failure>
     Ok(())
 }
 
-async fn end_all(settings: &NodeSettings, remove_images: bool) -> Result<(), Failure> {
+fn reset_membership(settings: &NodeSettings) -> Result<(), Failure> {
+    let aside = reset::run(&settings.data, SystemClock.now())
+        .map_err(|error| Failure::new(format!("failed to reset the node in {}: {error}", settings.data.display())))?;
+    let name = &settings.name;
+    println!("node {name} is reset; its local volumes and images are kept, and its old keys are in {}", aside.display());
+    println!("join it again with a token; if the cluster still lists it, first run `shoal leave {name} --force` there");
+    Ok(())
+}
+
+/// Removes the node's addresses, pods, network and mounts.
+pub async fn end_all(settings: &NodeSettings, remove_images: bool) -> Result<(), Failure> {
     // Before the Service rules go: an address without rules would swallow its traffic.
     let addresses = platform::release_addresses(settings).await;
     let sandboxes = end_sandboxes(settings, remove_images).await;
@@ -150,14 +174,19 @@ fn unmount_own(settings: &NodeSettings) -> std::io::Result<()> {
     mounts::unbind(&settings.data.join("volumes"))
 }
 
-async fn end_sandboxes(settings: &NodeSettings, remove_images: bool) -> Result<(), Failure> {
+/// Opens the runtime that has the pods of a stopped node.
+pub async fn open_runtime(settings: &NodeSettings) -> Result<Arc<dyn ContainerRuntime>, Failure> {
     let world = World {
         clock: Arc::new(SystemClock),
         entropy: Arc::new(SystemEntropy::new()),
         disk: Arc::new(RealDisk),
         tasks: Default::default(),
     };
-    let runtime = platform::runtime_of_pods(settings, &world).await?;
+    Ok(platform::runtime_of_pods(settings, &world).await?)
+}
+
+async fn end_sandboxes(settings: &NodeSettings, remove_images: bool) -> Result<(), Failure> {
+    let runtime = open_runtime(settings).await?;
     let sandboxes = runtime.sandboxes().await?;
     if !sandboxes.is_empty() {
         println!("stopping {} pod{}", sandboxes.len(), if sandboxes.len() == 1 { "" } else { "s" });

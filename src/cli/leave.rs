@@ -39,7 +39,7 @@ fn leave(flags: &LeaveFlags) -> Result<(), Failure> {
     let settings = started::settings(flags.config.as_deref(), data.as_deref())?;
     client::run(drain_and_remove(&NodeEndpoint::Socket(settings.run.clone()), &settings.name, flags))?;
     println!(
-        "node {} has left the cluster; to stop its remaining containers and delete its data, run \
+        "node {} has left the cluster; to stop its remaining containers and delete its data and local volumes, run \
          `shoal down --data {} --purge` or `shoal uninstall`",
         settings.name,
         settings.data.display()
@@ -109,7 +109,7 @@ fn warn_of_volumes(progress: &DrainProgress, node: &str) {
 
 /// The consequences of the removal, for the prompt. `before` is `None` if an older release handles the request.
 fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
-    let mut effects = vec!["it loses its membership and any replica; to join again it must delete its data".to_owned()];
+    let mut effects = vec!["it loses its membership and any replica; to join again it needs `shoal down --reset`".to_owned()];
     let Some(before) = before else {
         effects.push("its pods are deleted without a drain, and its local volumes become unavailable".into());
         return effects;
@@ -176,8 +176,8 @@ pub fn refuse_after(data: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(format!(
-        "the node in {} has left its cluster; to join again, first delete its data with \
-         `shoal down --data {} --purge`",
+        "the node in {} has left its cluster; to join again, first run \
+         `shoal down --data {} --reset`, which keeps its local volumes",
         data.display(),
         data.display()
     )))

@@ -40,6 +40,7 @@ mod logging;
 mod logs;
 mod members;
 mod net;
+mod out;
 mod plan;
 mod preflight;
 mod ranges;
@@ -119,7 +120,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         reader::end_quietly_without();
     }
     match arguments.command {
-        Command::Up(flags) => up::run(flags),
+        Command::Up(flags) => up::run(flags, out::run),
         Command::Down(flags) => down::run(&flags),
         Command::Doctor(flags) => doctor::run(&flags),
         Command::Config(flags) => config::run(&flags),

@@ -21,15 +21,19 @@ use super::settings::{LogFormat, Settings, Sources};
 use super::{control, doctor, install, leave, logging, preflight, ranges, started};
 use shoal_actors::edge_process::{self, LogOptions};
 use shoal_actors::node::boot::ADMIN_KUBECONFIG;
-use shoal_actors::node::restart::Restart;
+use shoal_actors::node::restart::{Restart, Restarts};
+use shoal_actors::node::standing::out::OutRecord;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_runtime::machine;
 
 /// Bound on what still runs when the node has ended.
 const SHUTDOWN_WITHIN: Duration = Duration::from_secs(1);
 
+/// What runs in place of a node that is out of its cluster.
+type RunOut = fn(&NodeSettings, &OutRecord) -> Result<ExitCode, Failure>;
+
 /// Runs a node in the foreground.
-pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
+pub fn run(flags: UpFlags, run_out: RunOut) -> Result<ExitCode, Failure> {
     // Pages of 2 MiB make a small heap large. Containers get them back (`shim/launch.rs`).
     let _ = nix::sys::prctl::set_thp_disable(true);
     // Whoever starts it may keep everything to themselves; what is private here says so itself.
@@ -47,6 +51,11 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
     ranges::resolve(&mut settings.node, &sources)?;
     preflight::data_directory(&settings.node.data)?;
     let mut lock = NodeLock::acquire(&settings.node.data)?;
+    if let Some(record) = OutRecord::load(&settings.node.data) {
+        lock.sign()?;
+        install::unit::record(&settings.node.data);
+        return run_out(&settings.node, &record);
+    }
     preflight::check(&settings.node)?;
     if settings.node.runtime != RuntimeKind::Hollow {
         machine::raise_open_files();
@@ -65,6 +74,8 @@ pub fn run(flags: UpFlags) -> Result<ExitCode, Failure> {
     runtime.shutdown_timeout(SHUTDOWN_WITHIN);
     match outcome? {
         None => Ok(ExitCode::SUCCESS),
+        // Without the record, a new process would start as a member.
+        Some(Restart::Out(record)) if record.save(&settings.node.data).is_err() => run_out(&settings.node, &record),
         Some(restart) => again::run(&settings.node, &restart),
     }
 }
@@ -79,9 +90,11 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
     let (name, data) = (settings.name.clone(), settings.data.clone());
     eprintln!("shoal {}: starting node {name} (data in {})", env!("CARGO_PKG_VERSION"), settings.data.display());
     let progress = progress::JoinProgress::begin(&settings);
+    let restarts = Restarts::default();
     // A start may wait long, for a seed that does not answer: it can be given up.
     let node = tokio::select! {
-        node = progress.show_during(node::start(settings)) => node?,
+        node = progress.show_during(node::start(settings, restarts.clone())) => node?,
+        restart @ Restart::Out(_) = restarts.asked() => return Ok(Some(restart)),
         _ = terminate.recv() => return Ok(None),
         _ = interrupt.recv() => return Ok(None),
     };
@@ -107,8 +120,7 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
                 return Ok(None);
             }
             restart = node.restart() => {
-                node.prepare_restart().await;
-                node.stop().await;
+                node.stop_for(&restart).await;
                 return Ok(Some(restart));
             }
             failure = node.failed() => return node.after(failure).await,

@@ -175,7 +175,7 @@ pub enum DialError {
     /// Somebody answers who speaks no version of the mesh that this node does.
     #[error(
         "{at} supports none of this node's mesh protocol versions ({own}); upgrade through a release that supports \
-         both"
+         both. If the releases match, that node belongs to another cluster with the same CA"
     )]
     Version {
         /// Where.

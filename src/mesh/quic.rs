@@ -44,6 +44,8 @@ use super::sender::Sender;
 pub const ALPN_BULK: &[u8] = b"shoal-bulk/1";
 /// ALPN of the join exchange.
 pub const ALPN_JOIN: &[u8] = b"shoal-join/1";
+/// ALPN of the exchange in which a node asks whether it is still a member.
+pub const ALPN_STANDING: &[u8] = b"shoal-standing/1";
 /// ALPN of HTTP/3 (RFC 9114).
 pub const ALPN_HTTP3: &[u8] = b"h3";
 /// What is dialled where any node will do. No node is called so, and no certificate of a node has a name.
@@ -95,6 +97,11 @@ pub trait Credentials: Send + Sync + 'static {
 
     /// Whether this node's certificate says that it votes.
     fn votes(&self) -> bool;
+
+    /// See [`LiveIdentity::with_founding`].
+    fn founding(&self) -> u64 {
+        0
+    }
 }
 
 impl Credentials for LiveIdentity {
@@ -113,5 +120,9 @@ impl Credentials for LiveIdentity {
 
     fn votes(&self) -> bool {
         Self::votes(self)
+    }
+
+    fn founding(&self) -> u64 {
+        Self::founding(self)
     }
 }

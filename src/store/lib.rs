@@ -182,8 +182,8 @@ pub enum Error {
 }
 
 /// What damage asks of an operator. Never to put a copy back: it would vote with what it has forgotten.
-const NO_COPIES: &str = "In a cluster with other voters, the node copies the store from them automatically; the only voter needs a \
-     backup: see docs/operate/disaster-recovery.md";
+const NO_COPIES: &str = "In a cluster with other voters, the node copies the store from them automatically; if this is the only \
+     voter, run `shoal recover` on a standby, which keeps the newest writes, or else restore a backup: see docs/operate/disaster-recovery.md";
 
 /// Damage to the state at `path`.
 fn damaged(path: &std::path::Path, what: &str) -> Error {

@@ -1,6 +1,7 @@
 //! A cluster whose nodes all get new addresses forms again with `--join` and keeps its volumes.
 
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
+use super::manual::procedure::Procedure;
 
 const POD: &str = "
 apiVersion: v1
@@ -40,10 +41,15 @@ fn nodes_whose_addresses_all_changed_form_their_cluster_again_with_join() {
     wait_until("a node logs the loss of its address", PATIENCE, || {
         same(all[0].whole_log().contains("no longer has the node's address"), true)
     });
+    let status = wait_until("the status shows the lost quorum", PATIENCE, || {
+        let (Ok(text) | Err(text)) = all[0].local(&["status"]);
+        if text.contains("no quorum for ") { Ok(text) } else { Err(text) }
+    });
+    assert!(status.contains("no longer has the node's address") && !status.contains("shoal recover"), "{status}");
     let join = all.iter().map(Machine::at).collect::<Vec<_>>().join(",");
     all.iter_mut().for_each(Machine::kill_9);
     for machine in &mut all {
-        machine.up(&["--join", &join]);
+        Procedure::new(&segment, "Changed addresses").with_join(join.clone()).step(machine);
     }
 
     for machine in &all {

@@ -20,7 +20,7 @@ fn who_is_alone_without_its_store_founds_no_empty_cluster_and_goes_on_from_a_bac
     let file = backup.to_str().expect("a plain path");
     a.shoal(&["backup", "--plain", file]);
     a.kill_9();
-    fs::remove_dir_all(a.data.join("store")).expect("the store was there");
+    crate::disks::wipe(&a.data.join("store"));
     let refused = a.refused(&[], ENDS);
     assert!(refused.contains("the store of this node is missing") && refused.contains("shoal restore"), "{refused}");
     fs::remove_file(a.data.join("member.json")).expect("what it says to remove");
@@ -83,7 +83,7 @@ fn the_second_of_two_nodes_goes_on_without_the_founder_and_lets_others_in() {
     // The founder's disk is gone, and the administrator's kubeconfig with it.
     let kubeconfig = segment.dir().join("saved.kubeconfig");
     fs::copy(a.data.join("admin.kubeconfig"), &kubeconfig).expect("a copy");
-    fs::remove_dir_all(&a.data).expect("the founder's disk");
+    crate::disks::wipe(&a.data);
     b.kubeconfig = kubeconfig;
     let done = b.local(&["recover", "--given-up", "a"]).expect("it is the only one");
     assert!(done.contains("b is the leader; the cluster accepts writes again"), "{done}");
@@ -96,7 +96,7 @@ fn the_second_of_two_nodes_goes_on_without_the_founder_and_lets_others_in() {
 
 /// As an operator would who thinks that a copy helps.
 fn put_back(copy: &Path, data: &Path) {
-    fs::remove_dir_all(data).expect("the newer disk");
-    let copied = std::process::Command::new("cp").arg("-a").arg(copy).arg(data).status().expect("cp runs");
+    crate::disks::wipe(data);
+    let copied = std::process::Command::new("cp").arg("-aT").arg(copy).arg(data).status().expect("cp runs");
     assert!(copied.success());
 }

@@ -2,9 +2,12 @@
 //!
 //! - `page` extracts the blocks, the hosts that they name and the output that they promise.
 //! - `host` is an isolated machine with one root shell.
+//! - `recovery` runs the disaster recovery page through `procedure`.
 
 mod host;
 mod page;
+pub mod procedure;
+mod recovery;
 
 use std::fs;
 use std::path::Path;

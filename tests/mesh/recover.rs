@@ -1,5 +1,7 @@
 //! Two of three voters gone: what the last one still answers, and a cluster rebuilt from it in one command.
 
+pub mod standing;
+
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 
 #[test]

@@ -10,6 +10,7 @@ use shoal_actors::cluster::senders;
 use shoal_actors::control::crash_reports::CrashReports;
 use shoal_actors::control::report::Reports;
 use shoal_actors::network::hold::calls::{ActivityCalls, WakeCalls};
+use shoal_actors::node::standing::verdict::{StandingRequest, StandingResponse};
 use shoal_actors::upgrade::protocol::UpgradeCalls;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::requested_key;
@@ -33,6 +34,8 @@ shoal_fuzz::entry_points!(stack: shoal_fuzz::decoder_stack(shoal_fuzz::DECODER_S
     call::<UpgradeCalls> => [pack(json!({ "a": [1] }))],
     call::<Reports> => [pack(json!([{ "a": [1] }]))],
     call::<CrashReports> => [pack(json!([{ "a": [1] }]))],
+    |bytes| _ = decode_named::<StandingRequest>(bytes) => [pack(json!({ "node": "a", "member_since": 1, "raft_id": 1 }))],
+    |bytes| _ = decode_named::<StandingResponse>(bytes) => [pack(json!(StandingResponse::default()))],
 ]);
 
 /// Decodes the input as a request and as a response.

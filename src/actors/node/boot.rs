@@ -83,9 +83,8 @@ pub enum Error {
         is: String,
     },
     /// A place without keys.
-    #[error(
-        "this node is a member of a cluster, but its keys are not in {directory}: restore them, or remove the data directory and join again"
-    )]
+    #[error("this node is a member of a cluster, but its keys are not in {directory}: restore them, or run \
+         `shoal down --reset`, which keeps the local volumes and sets the store aside, and join again")]
     NoKeys {
         /// Where they should be.
         directory: String,
@@ -113,9 +112,8 @@ pub enum Error {
         source: shoal_store::Error,
     },
     /// The store of a node that nobody can give another one is gone.
-    #[error(
-        "{what}{others}. To continue from a backup, remove {member}, start this node, and run `shoal restore FILE`"
-    )]
+    #[error("{what}{others}. To continue from a backup, remove {member}, start this node, and run `shoal restore FILE`. \
+         Writes after the backup are lost, and other nodes must join again; local volumes stay")]
     NoStore {
         /// What was found.
         what: String,
@@ -175,9 +173,9 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
     let settings = &layers.settings;
     let mut place = membership::take(settings, &world).await?;
     membership::admin_kubeconfig(settings, &place, &world)?;
-    let mut body = mesh_stack::start(settings, &place, &world).await?;
+    let mut body = mesh_stack::start(settings, &place, restarts, &world).await?;
     let network = platform::member_network(settings, &place, body.kubelet_port());
-    let store = store::open(settings, &mut place, &body.mesh, &world);
+    let store = store::open(settings, &mut place, &body.standing, &world);
     let (store, ground) = futures::try_join!(store, platform::ground(settings, network, &world))?;
     membership::remove_replica_credentials(settings, &mut place)?;
     body.connect(&store, &settings.data, &world);

@@ -338,6 +338,7 @@ fn keep(
     let mut remembered = Remembered {
         name: settings.name.clone(),
         founder: false,
+        founding: admission.founding,
         raft_id: admission.raft_id,
         pod_cidr: admission.network.pod_cidr,
         cluster: ClusterFacts {

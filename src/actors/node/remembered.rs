@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use shoal_mesh::identity::{self, write_private};
-use shoal_model::CollectTree as _;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_store::{Known, Store};
 
 /// Name of the file in the data directory.
 pub const FILE: &str = "member.json";
+/// A second copy, for when [`FILE`] is corrupt.
+const COPY: &str = "pki/member.json";
 /// Most nodes whose addresses are remembered; the ones whose names come last are forgotten.
 pub const MAX_PEERS: usize = 256;
 
@@ -27,8 +29,8 @@ pub enum Error {
         source: std::io::Error,
     },
     /// It is not what this program writes. Nothing was changed.
-    #[error("{} is corrupt ({reason}); it records this node's cluster membership. Restore it, or remove the data \
-         directory and join again", path.display())]
+    #[error("{} is corrupt ({reason}); it records this node's cluster membership. Run `shoal down --reset`, which \
+         keeps the local volumes and sets the store aside. Then join again or, on the only voter, restore a backup", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -67,6 +69,12 @@ pub struct Remembered {
     /// Whether nobody else votes, so that nobody else can have gone on without this node.
     #[serde(default)]
     pub only_voter: bool,
+    /// Tells apart the clusters that share a CA: 0 for the first, and a higher number for each later one.
+    #[serde(default)]
+    pub founding: u64,
+    /// When the earliest known certificate of this membership was issued. A renewal does not change it.
+    #[serde(default)]
+    pub member_since: Option<Timestamp>,
 }
 
 /// What is the same on every node of a cluster.
@@ -86,7 +94,22 @@ impl Remembered {
     /// # Errors
     /// Where the file cannot be read or is damaged.
     pub fn load(data: &Path) -> Result<Option<Self>, Error> {
-        let path = data.join(FILE);
+        match Self::read(data.join(FILE)) {
+            Err(error @ Error::Damaged { .. }) => {
+                // Release 0.2.0 does not update the copy, and an outdated `former` would set the live store aside.
+                let copy = Self::load_copy(data).filter(|copy| copy.former.is_none());
+                copy.inspect(|_| tracing::warn!("{FILE} is corrupt; using its copy")).map(Some).ok_or(error)
+            }
+            read => read,
+        }
+    }
+
+    /// The copy beside the keys, if it can be read.
+    pub fn load_copy(data: &Path) -> Option<Self> {
+        Self::read(data.join(COPY)).ok().flatten()
+    }
+
+    fn read(path: PathBuf) -> Result<Option<Self>, Error> {
         let text = match std::fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -104,6 +127,10 @@ impl Remembered {
     /// Where the file system refuses.
     pub fn save(&self, data: &Path) -> Result<(), Error> {
         let text = serde_json::to_vec_pretty(self).unwrap_or_default();
+        // The copy is written first, so that it is never the older file.
+        if write_private(&data.join(COPY), &text).is_err() {
+            let _ = std::fs::remove_file(data.join(COPY));
+        }
         Ok(write_private(&data.join(FILE), &text)?)
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::standing::out::OutRecord;
 use shoal_store::recovery::Rebuild;
 
 /// Why the tree is to end and to start again.
@@ -17,6 +18,8 @@ pub enum Restart {
     Renumber(u64),
     /// The node has written a trial of another binary, which a guard starts.
     Upgrade,
+    /// The node is out of its cluster. The next process only takes it down.
+    Out(OutRecord),
 }
 
 /// Where it is asked for. Clones are the same place; the first wish stays.

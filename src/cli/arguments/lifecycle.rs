@@ -10,7 +10,7 @@ use crate::confirm::Confirmation;
 
 /// Flags of `shoal down`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  sudo shoal down\n  sudo shoal down --purge")]
+#[command(after_help = "Examples:\n  sudo shoal down\n  sudo shoal down --reset\n  sudo shoal down --purge")]
 pub struct DownFlags {
     /// Which node
     #[command(flatten)]
@@ -18,7 +18,10 @@ pub struct DownFlags {
     /// Also delete the data directory: the node's cluster data, keys, images and local volumes
     #[arg(long)]
     pub purge: bool,
-    /// Whether to ask before --purge
+    /// Also set the node's keys and cluster data aside, so that it can join again; keeps images and local volumes
+    #[arg(long, conflicts_with = "purge")]
+    pub reset: bool,
+    /// Whether to ask before --purge or --reset
     #[command(flatten)]
     pub confirmation: Confirmation,
 }

@@ -8,6 +8,7 @@ use std::process::{Command, ExitCode};
 use crate::failure::Failure;
 use shoal_actors::node::boot;
 use shoal_actors::node::restart::Restart;
+use shoal_actors::node::standing::contacts::Contacts;
 use shoal_actors::settings::NodeSettings;
 
 /// This program where its file was replaced since.
@@ -17,11 +18,15 @@ const PROGRAM: &str = "/proc/self/exe";
 pub fn run(settings: &NodeSettings, restart: &Restart) -> Result<ExitCode, Failure> {
     match restart {
         Restart::Recover(rebuild) => match boot::rebuild(settings, rebuild) {
-            Ok(revision) => tracing::warn!(%revision, "recovered the quorum; this node is now the only voter"),
+            Ok(revision) => {
+                Contacts::record_recovery(&settings.data, rebuild.recovery);
+                tracing::warn!(%revision, "recovered the quorum; this node is now the only voter");
+            }
             // It starts as it was then.
             Err(error) => tracing::error!(failure = Failure::from(error).message(), "failed to recover the quorum"),
         },
         Restart::Rejoin => {}
+        Restart::Out(_) => match begin()? {},
         Restart::Upgrade => return Ok(crate::upgrade::guard::begin(&settings.data)?),
         Restart::Renumber(raft_id) => {
             // The node then starts with its old ID and requests another.

@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::failure::Failure;
 use crate::settings::{Settings, TOKEN_VARIABLE};
 use crate::token;
+use shoal_actors::node::standing::reset;
 use shoal_actors::settings::Secret;
 
 /// Bytes of a token's file.
@@ -19,6 +20,7 @@ const MEMBER: [&str; 2] = ["pki/node.pem", "pki/ca.crt"];
 /// # Errors
 /// Where a node is to join and the token is missing or cannot be one, or a token says that it should and no seed does.
 pub fn check(settings: &mut Settings, flag: Option<String>, environment: &[(String, String)]) -> Result<(), Failure> {
+    reset::check_start(&settings.node.data, !settings.node.mesh.join.is_empty()).map_err(Failure::new)?;
     if is_member(&settings.node.data) {
         return Ok(());
     }

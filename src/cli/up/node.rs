@@ -37,9 +37,8 @@ pub struct RunningNode {
 }
 
 /// Starts the node's tree.
-pub async fn start(settings: NodeSettings) -> Result<RunningNode, Failure> {
+pub async fn start(settings: NodeSettings, restarts: Restarts) -> Result<RunningNode, Failure> {
     let url = boot::url(&settings);
-    let restarts = Restarts::default();
     let node = match boot::start(&settings, &restarts).await {
         Err(boot::Error::SettingsChanged) => {
             tracing::info!("starting again with the cluster's settings");
@@ -101,6 +100,15 @@ impl RunningNode {
     /// Extends the deadlines of fenced pods, because the node process is expected to start again.
     pub async fn prepare_restart(&self) {
         self.node.prepare_restart().await;
+    }
+
+    /// Stops the node before `restart`. The fenced pods of a node that is out get no more time.
+    pub async fn stop_for(&self, restart: &Restart) {
+        match restart {
+            Restart::Out(record) => self.node.store.give_up(&record.reported_by),
+            _ => self.prepare_restart().await,
+        }
+        self.stop().await;
     }
 
     /// Stops the process's part; containers go on.

@@ -67,6 +67,7 @@ pub enum PeerRejection {
 #[derive(Clone)]
 pub struct LiveIdentity {
     pub(super) shared: Arc<SharedIdentity>,
+    founding: u64,
 }
 
 pub(super) struct SharedIdentity {
@@ -137,7 +138,18 @@ impl LiveIdentity {
         let state = RwLock::new(Arc::new(state));
         let changes = watch::Sender::new(0);
         let shared = SharedIdentity { name: name.clone(), clock, provider, state, changes };
-        Ok(Self { shared: Arc::new(shared) })
+        Ok(Self { shared: Arc::new(shared), founding: 0 })
+    }
+
+    /// Sets which of the clusters under this CA the node belongs to. Nodes of different ones fail the mesh handshake.
+    #[must_use]
+    pub fn with_founding(self, founding: u64) -> Self {
+        Self { founding, ..self }
+    }
+
+    /// See [`Self::with_founding`].
+    pub fn founding(&self) -> u64 {
+        self.founding
     }
 
     /// This node.

@@ -72,6 +72,7 @@ fn admission() -> JoinAnswer {
     JoinAnswer::Admitted(Box::new(Admission {
         name: NodeId("n2".into()),
         node_chain_pem: "chain".into(),
+        founding: 7,
         authorities_pem: "ca".into(),
         raft_id: 2,
         network: ClusterNetwork { pod_cidr: "10.244.2.0/24".into(), ..ClusterNetwork::default() },

@@ -1,7 +1,8 @@
 //! What comes in: from the first packet over the handshake to the protocol that was asked for.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connecting, Connection, Incoming};
@@ -14,10 +15,13 @@ use super::channel::{self, QuicChannel};
 use super::counters::PortEvent;
 use super::endpoint::EndpointState;
 use super::transport::{CLIENT_WINDOW, PEER_WINDOW};
-use super::{ALPN_BULK, ALPN_HTTP3, ALPN_JOIN, HANDSHAKE_TIMEOUT, bulk, code, transport};
+use super::{ALPN_BULK, ALPN_HTTP3, ALPN_JOIN, ALPN_STANDING, HANDSHAKE_TIMEOUT, bulk, code, transport};
 use crate::join::{self, JoinDoor};
 use crate::sender::Sender;
 use crate::version::ALPN_PREFIX;
+
+/// How long one standing exchange may hold its slot.
+const STANDING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Takes connections until the port ends.
 pub async fn run(shared: &Arc<EndpointState>, door: Arc<dyn JoinDoor>) {
@@ -102,6 +106,7 @@ async fn dispatch(shared: &Arc<EndpointState>, connection: Connection, voted: bo
         .unwrap_or_default();
     match protocol.as_slice() {
         ALPN_JOIN => join(shared, &connection, door).await,
+        ALPN_STANDING => standing(shared, &connection).await,
         ALPN_HTTP3 => http3(shared, connection),
         mesh if mesh.starts_with(ALPN_PREFIX) => peer(shared, connection, voted).await,
         ALPN_BULK => {
@@ -158,6 +163,16 @@ fn http3(shared: &Arc<EndpointState>, connection: Connection) {
             refused.into_inner().close(code::HTTP3_BUSY, b"");
         }
     }
+}
+
+async fn standing(shared: &EndpointState, connection: &Connection) {
+    let network = super::admit::network(connection.remote_address().ip());
+    let in_pace = shared.standing_pace.lock().take(Instant::now(), network);
+    let door = shared.standing.get().and_then(Weak::upgrade);
+    let (true, Some(door), Ok(_permit)) = (in_pace, door, shared.standing_slots.try_acquire()) else {
+        return connection.close(code::BUSY, b"");
+    };
+    let _ = tokio::time::timeout(STANDING_TIMEOUT, join::serve(connection, &*door)).await;
 }
 
 async fn join(shared: &Arc<EndpointState>, connection: &Connection, door: &dyn JoinDoor) {

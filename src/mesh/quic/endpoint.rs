@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock};
 use quinn::{AsyncUdpSocket, Runtime as _, ServerConfig, TokioRuntime};
@@ -87,6 +87,10 @@ pub(super) struct EndpointState {
     http3_taker: Mutex<Option<mpsc::Receiver<quinn::Connection>>>,
     pub joins: Semaphore,
     pub join_pace: Mutex<JoinRateLimiter>,
+    /// The standing exchange has its own limits, so that it cannot delay joins.
+    pub standing: OnceLock<Weak<dyn JoinDoor>>,
+    pub standing_slots: Semaphore,
+    pub standing_pace: Mutex<JoinRateLimiter>,
     pub ended: CancellationToken,
     /// Kept for its key, so that a proof of address outlives a change of certificates.
     accepting: ServerConfig,
@@ -134,6 +138,9 @@ impl Endpoint {
             http3_taker: Mutex::new(Some(http3_taker)),
             joins: Semaphore::new(limits.joins),
             join_pace: Mutex::default(),
+            standing: OnceLock::new(),
+            standing_slots: Semaphore::new(limits.joins),
+            standing_pace: Mutex::default(),
             ended: CancellationToken::new(),
             accepting,
         };

@@ -10,8 +10,10 @@ use super::channel::{self, QuicChannel};
 use super::counters::PortEvent;
 use super::endpoint::Endpoint;
 use super::tunnels::QuicTunnel;
-use super::{ANY_NODE, DIAL_TIMEOUT, code};
+use super::{ANY_NODE, DIAL_TIMEOUT, code, transport};
 use crate::fabric::{Channel, Close, DialError, Fabric, OWN_CERTIFICATE_REVOKED, Tunnel};
+use crate::join::JoinDoor;
+use crate::sender::Sender;
 use crate::version::spoken;
 use shoal_model::NodeId;
 
@@ -19,6 +21,8 @@ use shoal_model::NodeId;
 const NO_VERSION: u8 = 120;
 /// TLS's alert `certificate_revoked` (RFC 8446, 6.2).
 const CERTIFICATE_REVOKED: u8 = 44;
+/// Maximum size of a response in the standing exchange.
+const MAX_STANDING_BYTES: usize = 1_024;
 
 /// The fabric of an [`Endpoint`]; the endpoint must run for anything to be accepted.
 pub struct QuicFabric {
@@ -47,6 +51,24 @@ impl QuicFabric {
     /// The connections that are open, dialled or accepted.
     pub fn open(&self) -> Vec<Arc<QuicChannel>> {
         self.endpoint.shared.registry.open()
+    }
+
+    /// Lets `door` answer the standing exchange for as long as it exists.
+    pub fn serve_standing(&self, door: &Arc<dyn JoinDoor>) {
+        let _ = self.endpoint.shared.standing.set(Arc::downgrade(door));
+    }
+
+    /// Sends a request of the standing exchange, and returns the authenticated responder with its response. A TLS alert
+    /// or any other failure proves nothing and returns `None`. The caller limits the time.
+    pub async fn ask_standing(&self, at: SocketAddr, request: &[u8]) -> Option<(Sender, Vec<u8>)> {
+        let shared = &self.endpoint.shared;
+        let config = transport::standing_config(&*shared.credentials).ok()?;
+        let connection = shared.quinn.connect_with(config, at, ANY_NODE).ok()?.await.ok()?;
+        let responder = shared.credentials.peer(&channel::chain(&connection)).ok()?;
+        let (mut send, mut receive) = connection.open_bi().await.ok()?;
+        send.write_all(request).await.ok()?;
+        send.finish().ok()?;
+        Some((responder, receive.read_to_end(MAX_STANDING_BYTES).await.ok()?))
     }
 
     async fn connect(&self, peer: Option<&NodeId>, at: SocketAddr) -> Result<Arc<QuicChannel>, DialError> {

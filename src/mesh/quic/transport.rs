@@ -10,7 +10,7 @@ use std::time::Duration;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{EndpointConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
 
-use super::{ALPN_BULK, ALPN_HTTP3, ALPN_JOIN, Credentials, CredentialsError};
+use super::{ALPN_BULK, ALPN_HTTP3, ALPN_JOIN, ALPN_STANDING, Credentials, CredentialsError};
 use crate::version::spoken;
 
 /// Streams that the other end may have open at a time.
@@ -124,11 +124,43 @@ pub fn endpoint(mtu: u32) -> EndpointConfig {
     config
 }
 
+/// The ALPN names of the mesh. Those of a later cluster under the same CA end with its founding.
+fn mesh_protocols(credentials: &dyn Credentials) -> Vec<Vec<u8>> {
+    let mut names = spoken().alpn();
+    if credentials.founding() != 0 {
+        let suffix = format!("/{}", credentials.founding());
+        names.iter_mut().for_each(|name| name.extend_from_slice(suffix.as_bytes()));
+    }
+    names
+}
+
+/// The client of the standing exchange. It presents no certificate, because its own may be revoked or expired.
+pub fn standing_config(credentials: &dyn Credentials) -> Result<quinn::ClientConfig, CredentialsError> {
+    let mut config = credentials.client(&[ALPN_STANDING])?;
+    config.client_auth_cert_resolver = Arc::new(NoCertificate);
+    let mut transport = windows(STRANGER_WINDOW);
+    transport.mtu_discovery_config(None);
+    Ok(client_of(config, transport)?)
+}
+
+#[derive(Debug)]
+struct NoCertificate;
+
+impl rustls::client::ResolvesClientCert for NoCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[rustls::SignatureScheme]) -> Option<Arc<rustls::sign::CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
+
 /// TLS for accepting, in QUIC's form.
 pub fn server_crypto(credentials: &dyn Credentials) -> Result<Arc<QuicServerConfig>, CredentialsError> {
-    let mesh = spoken().alpn();
+    let mesh = mesh_protocols(credentials);
     let mesh = mesh.iter().map(Vec::as_slice);
-    let all: Vec<&[u8]> = mesh.chain([ALPN_BULK, ALPN_JOIN, ALPN_HTTP3]).collect();
+    let all: Vec<&[u8]> = mesh.chain([ALPN_BULK, ALPN_JOIN, ALPN_STANDING, ALPN_HTTP3]).collect();
     let mut config = credentials.server(&all)?;
     config.max_early_data_size = 0;
     config.send_tls13_tickets = 0;
@@ -138,7 +170,7 @@ pub fn server_crypto(credentials: &dyn Credentials) -> Result<Arc<QuicServerConf
 
 /// What to dial nodes with.
 pub fn client_config(credentials: &dyn Credentials) -> Result<quinn::ClientConfig, CredentialsError> {
-    let mesh = spoken().alpn();
+    let mesh = mesh_protocols(credentials);
     let config = credentials.client(&mesh.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
     Ok(client_of(config, dialling())?)
 }

@@ -100,6 +100,7 @@ impl AuthorityService {
             raft_id,
             network: ClusterNetwork { pod_cidr, ..self.terms.network.clone() },
             peers: self.peers(name),
+            founding: self.live.founding(),
         }
     }
 

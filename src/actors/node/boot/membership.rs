@@ -5,11 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::node::joining;
 use crate::node::remembered::{ClusterFacts, Remembered};
+use crate::node::standing::{contacts, reset};
 use crate::settings::{NetworkSettings, NodeSettings};
 use shoal_mesh::identity::{ApiNames, Identity, Lifetimes, forget_given};
 use shoal_mesh::membership::{MAX_AHEAD, generation};
 use shoal_model::{CollectTree as _, IpFamily, IpRanges, NodeId, SharedSort as _};
-use shoal_store::{FIRST_VOTER, WORKER};
+use shoal_store::{FIRST_VOTER, WORKER, level};
 use shoal_world::World;
 
 use super::{ADMIN_KUBECONFIG, Error, url};
@@ -62,11 +63,17 @@ pub async fn take(settings: &NodeSettings, world: &World) -> Result<NodeMembersh
             (identity, remembered, true)
         }
     };
+    if remembered.member_since.is_none() {
+        remembered.member_since = Some(identity.certificate()?.issued);
+        // The file is from an earlier membership, or an older release has run since and has not updated it.
+        let _ = std::fs::remove_file(settings.data.join(contacts::FILE));
+    }
     // Nobody believes the generation of a start at which the clock was far ahead, nor any above it.
     let credible = 1..generation::next(None, world.clock.now() + MAX_AHEAD);
     let previous = Some(remembered.generation).filter(|generation| credible.contains(generation));
     remembered.generation = generation::next(previous, world.clock.now());
     remembered.save_unless_full(&settings.data)?;
+    let _ = std::fs::remove_file(settings.data.join(reset::MARKER));
     let service_cidr = parse(&remembered.cluster.service_cidr)?;
     let pod_cidr = parse(&remembered.pod_cidr)?;
     if settings.network.cluster_cidr.iter().count() > pod_cidr.iter().count() {
@@ -137,13 +144,25 @@ fn has_authority(settings: &NodeSettings) -> bool {
     settings.data.join("pki/ca.key").exists()
 }
 
+/// An empty store under an existing CA is a new cluster, which the nodes of the old one must not take for theirs.
+fn founding(settings: &NodeSettings, world: &World) -> u64 {
+    let previous = Remembered::load_copy(&settings.data).map_or(0, |copy| copy.founding);
+    let has_log = std::fs::read_dir(settings.data.join("store/log")).is_ok_and(|mut files| files.next().is_some());
+    if has_log || !has_authority(settings) || level::able() < level::RETURNING_NODES {
+        return previous;
+    }
+    u64::try_from(world.clock.now().0).unwrap_or(0).max(previous.saturating_add(1))
+}
+
 fn found(settings: &NodeSettings, world: &World) -> Result<(Identity, Remembered, bool), Error> {
     let network = &settings.network;
     let pki = settings.data.join("pki");
+    let founding = founding(settings, world);
     let identity = Identity::found(&pki, &name(settings), &lifetimes(settings), world.clock.now())?;
     let remembered = Remembered {
         name: settings.name.clone(),
         founder: true,
+        founding,
         raft_id: FIRST_VOTER,
         pod_cidr: network.own_pod_cidr().to_string(),
         cluster: ClusterFacts {
@@ -163,6 +182,8 @@ fn load(settings: &NodeSettings, remembered: &Remembered, world: &World) -> Resu
         return Err(Error::Renamed { was: remembered.name.clone(), is: settings.name.clone() });
     }
     let pki = settings.data.join("pki");
+    let is_alone = remembered.only_voter && remembered.peers.is_empty();
+    shoal_mesh::identity::repair(&pki, is_alone, world.clock.now())?;
     let found = Identity::load(&pki, &name(settings), &lifetimes(settings), world.clock.now())?;
     found.ok_or(Error::NoKeys { directory: pki.display().to_string() })
 }

@@ -12,6 +12,8 @@ use crate::cluster::feed::directory::WorkerDirectory;
 use crate::cluster::feed::follower::Follower;
 use crate::cluster::join_endpoint::JoinEndpoint;
 use crate::cluster::replicas;
+use crate::node::restart::Restarts;
+use crate::node::standing::watch::StandingWatch;
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
@@ -54,6 +56,8 @@ pub struct MeshStack {
     pub follower: Option<Arc<Follower>>,
     /// The addresses given with `--join` to a node that was a member already.
     pub seeds: Vec<SocketAddr>,
+    /// Finds out whether this node is still a member.
+    pub standing: Arc<StandingWatch>,
     tasks: Vec<TaskHandle>,
 }
 
@@ -61,8 +65,14 @@ pub struct MeshStack {
 ///
 /// # Errors
 /// Where the port is taken or the certificates cannot be used.
-pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &World) -> Result<MeshStack, Error> {
+pub async fn start(
+    settings: &NodeSettings,
+    place: &NodeMembership,
+    restarts: &Restarts,
+    world: &World,
+) -> Result<MeshStack, Error> {
     let live = LiveIdentity::new(&place.identity, Revocations::default(), world.clock.clone())?;
+    let live = live.with_founding(place.remembered.founding);
     let config = ListenConfig { address: settings.listen, connections: MAX_CONNECTIONS };
     let listeners = listen::bind(&config, live.api_config(listen::TCP_PROTOCOLS)?).await?;
     let links: Option<Vec<u32>> = settings.mesh.advertise.iter().map(|at| machine::mtu_at(at.ip())).collect();
@@ -87,9 +97,25 @@ pub async fn start(settings: &NodeSettings, place: &NodeMembership, world: &Worl
     let (mesh, task) = Mesh::with_settings(parts, settings.mesh.links());
     let door = Arc::new(JoinEndpoint::default());
     let gossip = settings.mesh.membership();
-    let tasks = Threads::Consensus.enter(|| spawn(&world.tasks, endpoint.clone(), task, door.clone(), gossip));
+    let mut tasks = Threads::Consensus.enter(|| spawn(&world.tasks, endpoint.clone(), task, door.clone(), gossip));
+    let standing = Arc::new(StandingWatch {
+        data: settings.data.clone(),
+        remembered: place.remembered.clone(),
+        seeds: seeds.clone(),
+        mesh: mesh.clone(),
+        fabric: fabric.clone(),
+        live: live.clone(),
+        restarts: restarts.clone(),
+        world: world.clone(),
+        store: Default::default(),
+        start_check: Default::default(),
+    });
+    if place.joined_now {
+        standing.start_check.cancel();
+    }
+    tasks.push(standing.clone().spawn());
     let kubelet = crate::kubelet::bind(settings).await;
-    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, kubelet, follower: None, seeds, tasks })
+    Ok(MeshStack { mesh, live, endpoint, fabric, door, listeners, kubelet, follower: None, seeds, standing, tasks })
 }
 
 /// Neither task can be restarted, so the end of either ends the node process.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::membership::NodeMembership;
 use super::{Error, store_options};
 use crate::cluster::replicas::MeshPeers;
+use crate::node::standing::watch::StandingWatch;
 use crate::node::{rejoin, remembered};
 use crate::settings::NodeSettings;
 use shoal_mesh::handle::Mesh;
@@ -20,11 +21,13 @@ use shoal_world::World;
 pub async fn open(
     settings: &NodeSettings,
     place: &mut NodeMembership,
-    mesh: &Mesh,
+    standing: &StandingWatch,
     world: &World,
 ) -> Result<Store, Error> {
-    let mut opening = Opening { settings, place, mesh, world };
+    standing.start_check.cancelled().await;
+    let mut opening = Opening { settings, place, mesh: &standing.mesh, world };
     let store = opening.open().await?;
+    let _ = standing.store.set(store.clone());
     let remembered = &mut opening.place.remembered;
     remembered.note(&store);
     remembered.save_unless_full(&settings.data)?;
@@ -53,6 +56,7 @@ impl Opening<'_> {
         }
         match self.attempt().await {
             Err(error) if rejoin::mends(&error) => self.mend(error).await,
+            Err(error) if !self.place.remembered.only_voter && rejoin::is_key_lost(data, &error) => self.mend(error).await,
             opened => opened.map_err(|error| self.failed(error)),
         }
     }
@@ -84,7 +88,8 @@ impl Opening<'_> {
             store.close().await;
             tracing::error!(
                 note = %data.join(rejoin::NOTE).display(),
-                "the cluster has continued without this node; if all other nodes are lost, remove the note to use the local store"
+                "the cluster has continued without this node; if all other nodes are lost, remove the note to use the \
+                 local store, which lacks all later writes"
             );
             return Err(refusal.into());
         } else {
@@ -112,7 +117,10 @@ impl Opening<'_> {
         if !self.place.remembered.peers.is_empty() {
             tracing::error!(%error, "the store is unusable; requesting a new Raft node ID to rebuild it from the other nodes");
             match self.begin_anew(error.to_string()).await {
-                Ok(()) => return self.attempt().await.map_err(|error| self.failed(error)),
+                Ok(()) => {
+                    rejoin::put_lost_key_aside(&self.settings.data, &error)?;
+                    return self.attempt().await.map_err(|error| self.failed(error));
+                }
                 Err(failure) => {
                     tracing::error!(refusal = %failure, "failed to rejoin as a new replica; the local store is unchanged");
                     refusal = Some(failure);

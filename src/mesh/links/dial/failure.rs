@@ -30,7 +30,7 @@ impl Links {
             rejections.add_one();
         }
         if matches!(error, DialError::Version { .. }) && failures == 0 {
-            tracing::warn!(%peer, %error, "the peer's release has an incompatible mesh protocol version");
+            tracing::warn!(%peer, %error, "the peer has an incompatible mesh protocol version or cluster identity");
         } else {
             tracing::debug!(%peer, %error, "failed to connect to a peer");
         }
