@@ -26,6 +26,7 @@ fn advice_to_remove_names_the_loss_and_has_a_test() {
     let messages: Vec<_> = LITERALS.iter().filter(|literal| advises_removal(&literal.text)).collect();
     let mut files = Vec::new();
     walk(&root().join("tests"), &mut files);
+    walk(&root().join("src"), &mut files);
     let tests: String = files.iter().filter_map(|file| fs::read_to_string(file).ok()).collect();
     let mut faults = Vec::new();
     for message in &messages {

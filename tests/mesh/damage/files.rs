@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::PathBuf;
 
+use shoal::actors::node::rejoin;
+
 use crate::mesh::harness::{Machine, PATIENCE, Segment, same, wait_until};
 
 const VOLUME_FILE: &str = "volumes/pvc-kept/file";
@@ -163,4 +165,19 @@ fn each_of_three_voters_fetches_a_damaged_ca_key() {
         restart_with_corrupt(machine, &["pki/ca.key"]);
         assert_eq!(wait_for_ca_key(machine), key);
     }
+}
+
+#[test]
+#[ignore = "the node looks for a leader for 30 s; the soak step `mounts` runs it"]
+fn advice_for_a_given_up_store_keeps_its_objects() {
+    let segment = Segment::new();
+    let mut a = found(&segment);
+    a.kill_9();
+    rejoin::note(&a.data, &format!("b {}", rejoin::REMOVED)).unwrap();
+    let note = a.data.join(rejoin::NOTE);
+    let log = a.refused(&[], 2 * PATIENCE);
+    assert!(log.contains("remove the note") && log.contains(note.to_str().unwrap()), "{log}");
+    fs::remove_file(note).unwrap();
+    a.up(&[]);
+    assert_serves_secret(&mut a);
 }

@@ -148,8 +148,7 @@ impl ClusterServices<'_> {
             children.extend(signed);
         }
         children.extend(kubelet.into_iter().chain([recovery.child()]));
-        children.extend(self.feed(core, body));
-        children.extend(self.onlookers(core, body));
+        children.extend(self.feed(core, body).into_iter().chain(self.onlookers(core, body)));
         children.extend(self.service_network(core, &body.mesh, &body.live));
         children
     }
