@@ -30,25 +30,28 @@ fn voters(node: &Machine) -> Result<String, String> {
 }
 
 fn wait_until_d_votes(node: &Machine) {
-    wait_until("d votes with one of b and c", 2 * PATIENCE, || same(voters(node)?.replace('c', "b").as_str(), "abd"));
+    wait_until("d votes with a and one other node", 2 * PATIENCE, || {
+        same(voters(node)?.replacen(['b', 'c', 'e'], "", 1).as_str(), "ad")
+    });
 }
 
 #[test]
 fn nodes_behind_separate_nats_do_not_both_vote() {
-    let [public, left, right] = [(); 3].map(|()| Segment::new());
-    // Without standbys, d joins as a worker.
-    let [mut a, mut b, mut c, mut d] = [(&public, "a"), (&left, "b"), (&right, "c"), (&public, "d")]
-        .map(|(segment, name)| Machine::tuned(segment, name, "hollow", "standbys = 0"));
+    let [public, left, right, third] = [(); 4].map(|()| Segment::new());
+    // The first four nodes take all replicas, so d joins as a worker.
+    let [mut a, mut b, mut c, mut d, mut extra] =
+        [(&public, "a"), (&left, "b"), (&right, "c"), (&public, "d"), (&third, "e")]
+            .map(|(segment, name)| Machine::tuned(segment, name, "hollow", "standbys = 1"));
     a.up(&[]);
     a.wait_usable();
     let token = a.token(&[]);
-    for (node, host) in [(&mut b, 201), (&mut c, 202)] {
+    for (node, host) in [(&mut b, 201), (&mut c, 202), (&mut extra, 203)] {
         add_nat(node, &a, public.address(host));
         node.join(&a, &token);
         node.wait_ready();
     }
     wait_until("the status names a", PATIENCE, || {
-        same(&a.quorum()?["onlyLinks"], &json!([{ "node": "a", "between": [["b", "c"]] }]))?;
+        same(&a.quorum()?["onlyLinks"], &json!([{ "node": "a", "between": [["b", "c"], ["b", "e"], ["c", "e"]] }]))?;
         same(a.try_shoal(&["status", "--check"])?.contains("a is the only link between b and c"), true)
     });
     holds("a votes alone", Duration::from_secs(2), || same(voters(&a)?.as_str(), "a"));
