@@ -65,6 +65,8 @@ pub async fn run(
         site.history().steps.push(StepRecord { step: format!("{step:?}"), error });
         checks = check::all(&site.history(), operator.notice);
         if checks.iter().any(|check| check.breaches > 0) {
+            // The run ends before some checks have had their turn.
+            checks.retain(|check| check.examined > 0);
             break;
         }
     }

@@ -7,12 +7,19 @@ use super::observe;
 use super::site::{Site, VOTERS, ensure, retry};
 use crate::workloads::create;
 use crate::workloads::manifests::{WEB, path};
+use shoal_cli::client::resources::text;
 use shoal_cli::failure::Failure;
 
 pub async fn deploy(site: &Site) -> Result<(), Failure> {
     let server = site.server()?;
     for object in manifests::all(&site.files) {
-        retry(site.settle, async || create(&server.api, &object).await.map_err(Failure::new)).await?;
+        let attempt = async || {
+            let Err(error) = create(&server.api, &object).await else { return Ok(()) };
+            // If an earlier attempt succeeded after its timeout, a Service is rejected for its own node port.
+            let path = format!("{}/{}", object.0, text(&object.1, "/metadata/name"));
+            ensure(site.get(&path).await.is_ok(), &error)
+        };
+        retry(site.settle, attempt).await?;
     }
     Ok(())
 }
