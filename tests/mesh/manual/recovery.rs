@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::page;
 use super::procedure::{PAGE, Procedure};
 use crate::mesh::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
-use crate::mesh::recover::standing::{stays_member, wait_out};
+use crate::mesh::recover::standing::{found_again, stays_member, wait_out};
 
 /// A server that records its starts in its volume, and a Job that serves too.
 const WORKLOADS: &str = r#"
@@ -231,12 +231,12 @@ fn a_replica_is_replaced_and_a_superseded_standby_is_recovered() {
     n2.wait_caught_up(&n1);
     wait_until("the standby has the CA key", PATIENCE, || same(n2.data.join("pki/ca.key").exists(), true));
 
-    crate::mesh::recover::standing::found_again(&mut n1);
+    n2.kubeconfig = segment.dir().join("saved.kubeconfig");
+    fs::copy(&n1.kubeconfig, &n2.kubeconfig).unwrap();
+    found_again(&mut n1);
     wait_out(&n2, "was replaced");
     Procedure::new(&segment, "Return to the standby's store").step(&mut n1).step(&mut n2);
     n1.kill_9_if_it_runs();
     assert!(n1.refused(&[], PATIENCE).contains("this node was reset"));
-    n2.kubeconfig = segment.dir().join("n2.kubeconfig");
-    fs::write(&n2.kubeconfig, n2.local(&["kubeconfig"]).unwrap()).unwrap();
     n2.kubectl(&["label", "configmap", "kept", "written=yes"]);
 }

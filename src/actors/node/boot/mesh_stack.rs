@@ -107,6 +107,7 @@ pub async fn start(
         live: live.clone(),
         restarts: restarts.clone(),
         world: world.clone(),
+        answered: Default::default(),
         store: Default::default(),
         start_check: Default::default(),
     });

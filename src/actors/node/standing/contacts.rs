@@ -53,7 +53,7 @@ impl Contacts {
         write_private(&data.join(FILE), &serde_json::to_vec_pretty(self).unwrap_or_default())
     }
 
-    /// Records a recovery on the stopped node, so that its next start does not believe the nodes that it gave up.
+    /// Records a recovery on the stopped node, so that its next start does not trust the nodes that it gave up.
     pub fn record_recovery(data: &Path, lineage: Lineage) {
         let contacts = Self { lineage: Some(lineage), ..Self::read(data).unwrap_or_default() };
         if let Err(error) = contacts.save(data) {
@@ -67,7 +67,7 @@ impl Contacts {
             || self.revision.abs_diff(saved.revision) > JUMP / 2
     }
 
-    /// Follows the store and gossip. Removed nodes are dropped, so they are neither asked nor believed.
+    /// Follows the store and gossip. Removed nodes are dropped, so they are neither asked nor trusted.
     pub fn update(&mut self, store: &Store, view: &View, revocations: &Revocations) {
         let replicas = store.members();
         if store.revision().0 == 0 || replicas.is_empty() {

@@ -1,5 +1,6 @@
 //! Asks the nodes that the mesh does not reach whether this node is still a member, and answers that question for others.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -55,6 +56,8 @@ pub struct StandingWatch {
     pub live: LiveIdentity,
     pub restarts: Restarts,
     pub world: World,
+    /// The generation in which each contact last responded with a quorum.
+    pub answered: parking_lot::Mutex<BTreeMap<NodeId, u64>>,
     /// Set when the store is open.
     pub store: OnceLock<Store>,
     /// Cancelled when the store may be opened. That never happens on a replica that learns at its start that it is out.
@@ -136,7 +139,8 @@ impl StandingWatch {
         self.store.get().map_or(self.remembered.raft_id, Store::raft_id)
     }
 
-    /// The addresses of all contacts, or of those that are silent or vote in another Raft configuration.
+    /// The addresses of all contacts, or of the silent ones and of the voters that have restarted since their last
+    /// response. Gossip can show a voter as alive although it has recovered the cluster, which restarts its process.
     fn targets(&self, own: &Contacts, asks_all: bool) -> Vec<SocketAddr> {
         let view = self.mesh.view().borrow().clone();
         let alive = |name: &str| view.members.get(&NodeId(name.into())).filter(|member| member.life == Life::Alive);
@@ -147,8 +151,10 @@ impl StandingWatch {
         }
         let mut targets: Vec<SocketAddr> = Vec::new();
         for (name, addresses) in &own.nodes {
-            let is_doubtful = alive(name.as_str())
-                .is_none_or(|member| !is_worker && member.meta.role == GossipRole::Voter && !own.voters.contains(name));
+            let is_doubtful = alive(name.as_str()).is_none_or(|member| {
+                let has_answered = self.answered.lock().get(&member.node) == Some(&member.generation);
+                !is_worker && member.meta.role == GossipRole::Voter && !has_answered
+            });
             if asks_all || is_doubtful {
                 targets.extend(addresses);
             }
@@ -168,6 +174,8 @@ impl StandingWatch {
         let Some(member_since) = self.remembered.member_since else { return };
         let request = StandingRequest { node: self.mesh.me().clone(), member_since, raft_id: self.raft_id() };
         let bytes = join::encode(&request).unwrap_or_default();
+        let view = self.mesh.view().borrow().clone();
+        self.answered.lock().retain(|node, _| own.contains(&node.0));
         let mut pending = FuturesUnordered::new();
         for target in targets {
             pending.push(self.fabric.ask_standing(target, &bytes));
@@ -178,6 +186,9 @@ impl StandingWatch {
         while let Ok(Some(outcome)) = timeout_at(deadline, pending.next()).await {
             let Some((from, body)) = outcome else { continue };
             let Ok(response) = decode_named::<StandingResponse>(&body) else { continue };
+            if let Some(member) = view.members.get(&from.node).filter(|_| response.has_quorum) {
+                self.answered.lock().insert(from.node.clone(), member.generation);
+            }
             responses.push((from, response));
             let previous = std::mem::replace(&mut verdict, judge(self.remembered.founding, own, &responses));
             if previous.is_none() && verdict.is_some() {
