@@ -56,7 +56,7 @@ pub struct StandingWatch {
     pub live: LiveIdentity,
     pub restarts: Restarts,
     pub world: World,
-    /// The generation in which each contact last responded with a quorum.
+    /// The generation in which each contact last confirmed this node's replica.
     pub answered: parking_lot::Mutex<BTreeMap<NodeId, u64>>,
     /// Set when the store is open.
     pub store: OnceLock<Store>,
@@ -186,7 +186,8 @@ impl StandingWatch {
         while let Ok(Some(outcome)) = timeout_at(deadline, pending.next()).await {
             let Some((from, body)) = outcome else { continue };
             let Ok(response) = decode_named::<StandingResponse>(&body) else { continue };
-            if let Some(member) = view.members.get(&from.node).filter(|_| response.has_quorum) {
+            let is_confirmation = response.has_quorum && response.has_replica && !response.is_removed;
+            if let Some(member) = view.members.get(&from.node).filter(|_| is_confirmation) {
                 self.answered.lock().insert(from.node.clone(), member.generation);
             }
             responses.push((from, response));
