@@ -60,7 +60,8 @@ pub(super) struct TestCluster {
     changed: Vec<Arc<Object>>,
     queues: BTreeMap<&'static str, Queue>,
     doubts: Doubts,
-    /// The controllers that have seen every change. `None` until the first ones have settled.
+    /// The controllers that have seen every change. `None` until the first ones have settled. A refused write
+    /// empties it, because the harness does not retry.
     informed: Option<Vec<&'static str>>,
 }
 
@@ -244,6 +245,7 @@ impl TestCluster {
         commands.iter().for_each(check);
         for command in commands {
             if self.refuse_pods && matches!(&command, Command::Create { resource, .. } if *resource == id::PODS) {
+                self.informed = Some(Vec::new());
                 let said = controller.refused(key, &command, "exceeded quota", &self.snapshot, self.now).unwrap();
                 said.into_iter().inspect(check).for_each(|command| assert!(self.apply(command)));
                 return;
@@ -312,7 +314,9 @@ impl TestCluster {
         let key = ObjectKey::new(resource, namespace, &name);
         let closed =
             self.snapshot.get(&ObjectKey::new(id::NAMESPACES, "", namespace)).is_some_and(|one| one.is_terminating());
-        if self.snapshot.get(&key).is_none() && !closed {
+        if closed {
+            self.informed = Some(Vec::new());
+        } else if self.snapshot.get(&key).is_none() {
             if !namespace.is_empty() {
                 body["metadata"]["namespace"] = namespace.into();
             }

@@ -102,6 +102,11 @@ fn node_is_gone(node: &str, snapshot: &Snapshot) -> bool {
 
 /// Deletes without grace: there is no node to give it, or to say that the pod has ended. Jobs wait for that phase.
 fn remove(object: &Object) -> Plan {
+    // Only its finalizers hold such a pod, so another deletion would change nothing.
+    let is_held = object.is_ended_pod() && object.meta.finalizers.as_ref().is_some_and(|all| !all.is_empty());
+    if is_held && object.view::<Pod>().is_ok_and(|pod| pod.metadata.deletion_grace_period_seconds == Some(0)) {
+        return Plan::default();
+    }
     let fail = (!object.is_ended_pod()).then(|| write::status_fields(object, json!({ "phase": "Failed" })));
     Plan::of(fail.into_iter().chain([write::force_delete(object)]).collect())
 }

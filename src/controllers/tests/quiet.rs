@@ -9,10 +9,6 @@ impl TestCluster {
         let names: Vec<_> = controllers.iter().map(|controller| controller.name()).collect();
         let informed = self.informed.get_or_insert_with(|| names.clone());
         informed.retain(|name| names.contains(name));
-        // A refused write stays planned.
-        if self.refuse_pods {
-            return;
-        }
         for controller in controllers.iter().filter(|controller| informed.contains(&controller.name())) {
             let snapshot = self.snapshot.narrowed(controller.follows());
             let writes = wake::full_pass(*controller, &snapshot, self.now, &mut self.rng.clone());
