@@ -24,6 +24,8 @@ use shoal_store::{LOST_AFTER, ReplicaSurvey};
 
 /// Pods that are decoded before other tasks get a turn.
 const PODS_PER_TURN: usize = 256;
+/// The timeout of the second read barrier.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Members {
     /// The number of members in each state. A worker's directory supplies the nodes that its bounded view omits.
@@ -52,7 +54,7 @@ impl Members {
         // A slow or full disk can fail the barrier here while the cluster has its quorum.
         let leader = confirmed_leader(&survey, &quorum.me);
         let contact = if is_current || leader.is_some() { QuorumContact::Confirmed } else { self.loss(&quorum) };
-        let detached = (leader.is_some() && !is_current) || is_outside(&survey);
+        let detached = is_outside(&survey) || (leader.is_some() && !follows_leader(is_current, store.barrier()).await);
         // The leader may have been elected while the probes were running.
         quorum.forget_leader();
         quorum.leader = leader.or_else(|| store.leader());
@@ -127,6 +129,11 @@ fn confirmed_leader(survey: &ReplicaSurvey, me: &str) -> Option<String> {
     other.map(|one| one.replica.node.clone()).or_else(|| survey.own.leads.then(|| me.to_owned()))
 }
 
+/// Whether the first read barrier passed, or `retry` does. An election or a slow link can fail the first on a healthy node.
+async fn follows_leader<T, E>(is_current: bool, retry: impl Future<Output = Result<T, E>>) -> bool {
+    is_current || matches!(timeout(RETRY_TIMEOUT, retry).await, Ok(Ok(_)))
+}
+
 /// Whether the cluster has dropped this replica, or its leader lacks entries that were applied here. A read barrier passes
 /// in the second case, which follows a restore of the only voter.
 fn is_outside(survey: &ReplicaSurvey) -> bool {
@@ -167,4 +174,24 @@ async fn pods(snapshot: &Snapshot, node: Option<&String>) -> BTreeMap<String, us
         tokio::task::yield_now().await;
     }
     phases
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::follows_leader;
+
+    async fn barrier(seconds: u64, result: Result<(), ()>) -> Result<(), ()> {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        result
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn node_is_detached_only_if_both_barriers_fail() {
+        assert!(follows_leader(true, barrier(0, Err(()))).await);
+        assert!(follows_leader(false, barrier(3, Ok(()))).await);
+        assert!(!follows_leader(false, barrier(0, Err(()))).await);
+        assert!(!follows_leader(false, barrier(60, Ok(()))).await);
+    }
 }
