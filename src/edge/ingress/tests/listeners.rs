@@ -228,7 +228,9 @@ async fn streams_are_forwarded_by_destination_address() {
     let is_used = || !site.proxy.take_traffic().services.is_empty();
     assert!(is_used() && is_used(), "an open connection is in every report");
     drop(stream);
+    let closed_at = tokio::time::Instant::now();
     while is_used() {
+        assert!(closed_at.elapsed().as_secs() < 30, "a closed connection is still reported");
         tokio::task::yield_now().await;
     }
 
