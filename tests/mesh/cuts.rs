@@ -74,6 +74,8 @@ fn everybody_lives(a: &Machine, b: &Machine, c: &Machine) {
     for api in [a, b, c] {
         wait_until("three members are alive", PATIENCE, || api.sees(&[("a", "alive"), ("b", "alive"), ("c", "alive")]));
     }
+    // Nodes that are cut from each other are not promoted.
+    wait_until("three voters", PATIENCE, || same(a.voters()?.len(), 3));
 }
 
 fn nobody_is_dead(a: &Machine, b: &Machine, c: &Machine) -> Result<(), String> {
