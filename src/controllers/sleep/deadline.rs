@@ -7,10 +7,8 @@ use shoal_kube::json::number;
 use shoal_kube::object::Object;
 use shoal_model::Timestamp;
 use shoal_plan::net::hold::ASLEEP_ANNOTATION;
+pub use shoal_plan::net::hold::SLEEP_DEADLINE;
 use shoal_plan::{Snapshot, select};
-
-/// The planner's annotation on a workload whose pods are being stopped.
-pub const SLEEP_DEADLINE: &str = "shoal.dev/sleep-deadline";
 
 pub(super) fn read(workload: &Object) -> Option<Timestamp> {
     Timestamp::parse(select::annotation(workload, SLEEP_DEADLINE)?)

@@ -21,6 +21,8 @@ pub use shoal_node::net::hold::{CLOSED_FOR, HOLD_TIMEOUT, HeldPort, MAX_HELD, MA
 pub const HOLD_ANNOTATION: &str = "shoal.dev/hold";
 /// The planner's annotation on a sleeping workload: the replicas to wake up with.
 pub const ASLEEP_ANNOTATION: &str = "shoal.dev/asleep";
+/// The planner's annotation on a workload whose pods are being stopped.
+pub const SLEEP_DEADLINE: &str = "shoal.dev/sleep-deadline";
 /// The longest gap between two observations that misses no connection: conntrack forgets a reset one after 10 s.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(9);
 /// The simulated pod's addresses on a node without a pod range. They are reserved for documentation (RFC 5737, RFC 3849).

@@ -11,7 +11,7 @@ use super::request::AdmissionRequest;
 use shoal_kube::json::{at, number};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_plan::net::hold::ASLEEP_ANNOTATION;
+use shoal_plan::net::hold::{ASLEEP_ANNOTATION, SLEEP_DEADLINE};
 use shoal_plan::write::set_at;
 
 /// The admission plugin.
@@ -36,12 +36,15 @@ impl Admission for KeepSleepState {
         let Some(old) = request.old else { return Ok(()) };
         // A write that removes only the annotation is the documented way to stop a sleeping workload.
         let is_rollout = at(old, "/spec/template") != at(new, "/spec/template");
-        if is_rollout
-            && number(new, "/spec/replicas") == 0
-            && asleep(new).is_none()
-            && let Some(replicas) = asleep(old)
-        {
-            set_at(new, &["metadata", "annotations", ASLEEP_ANNOTATION], replicas.clone());
+        if !is_rollout || number(new, "/spec/replicas") != 0 {
+            return Ok(());
+        }
+        for name in [ASLEEP_ANNOTATION, SLEEP_DEADLINE] {
+            if at(new, "/metadata/annotations").get(name).is_none()
+                && let Some(value) = at(old, "/metadata/annotations").get(name)
+            {
+                set_at(new, &["metadata", "annotations", name], value.clone());
+            }
         }
         Ok(())
     }
