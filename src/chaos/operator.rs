@@ -24,11 +24,11 @@ use crate::cluster::Cluster;
 use crate::scenario::{Operator, Scenario};
 use crate::test_bed::TestBed;
 use history::StepRecord;
-use plan::Step;
+use plan::OperatorStep;
 use shoal_cli::arguments::chaos::ChaosRunFlags;
 use shoal_cli::failure::Failure;
 use shoal_world::clock::{Clock as _, SystemClock};
-use site::{Site, ensure};
+use site::{OperatedCluster, ensure};
 
 #[derive(Serialize)]
 pub struct OperatorReport {
@@ -52,7 +52,8 @@ pub async fn run(
     let default_logs = std::env::temp_dir().join(format!("shoal-chaos-{}-logs", std::process::id()));
     let logs = flags.logs.clone().unwrap_or(default_logs);
     let with_logs = ChaosRunFlags { logs: Some(logs.clone()), ..flags.clone() };
-    let mut site = Site::new(Cluster::found(scenario, test_bed, &with_logs).await?, scenario, operator.notice).await?;
+    let mut site =
+        OperatedCluster::new(Cluster::found(scenario, test_bed, &with_logs).await?, scenario, operator.notice).await?;
     site.log(&format!("the cluster is ready at {}", SystemClock.now()));
     let mut checks = Vec::new();
     for step in steps {
@@ -82,35 +83,35 @@ pub async fn run(
     Ok(OperatorReport { seed, passed, steps, checks })
 }
 
-async fn execute(site: &mut Site, step: Step) -> Result<(), Failure> {
+async fn execute(site: &mut OperatedCluster, step: OperatorStep) -> Result<(), Failure> {
     let result = match step {
-        Step::Deploy => steady::deploy(site).await,
-        Step::Drain(subject) => actions::drain(site, subject).await,
-        Step::Leave(subject) => actions::leave(site, subject).await,
-        Step::OutOfService => actions::release_pods(site).await,
-        Step::ForceLeave => actions::force_leave(site).await,
-        Step::Join => actions::join(site).await,
-        Step::Recover => actions::recover(site).await,
-        Step::Backup => actions::backup(site).await,
-        Step::Restore => actions::restore(site).await,
-        Step::Demote(subject) => actions::demote(site, subject).await,
-        Step::Promote => actions::promote(site).await,
-        Step::Upgrade => actions::upgrade(site).await,
-        Step::PowerOff(subject) => faults::power_off(site, subject).await,
-        Step::LoseQuorum(survivor) => faults::lose_quorum(site, survivor).await,
-        Step::Cut(subject) => faults::cut(site, subject).await,
-        Step::HangDisk(subject) => faults::hang_disk(site, subject, false).await,
-        Step::HangDiskAndCut(subject) => faults::hang_disk(site, subject, true).await,
-        Step::SwitchOn(network) => faults::switch_on(site, network).await,
-        Step::Reconnect => faults::reconnect(site).await,
-        Step::Settle => steady::settle(site).await,
-        Step::Scale => steady::scale(site).await,
+        OperatorStep::Deploy => steady::deploy(site).await,
+        OperatorStep::Drain(subject) => actions::drain(site, subject).await,
+        OperatorStep::Leave(subject) => actions::leave(site, subject).await,
+        OperatorStep::OutOfService => actions::release_pods(site).await,
+        OperatorStep::ForceLeave => actions::force_leave(site).await,
+        OperatorStep::Join => actions::join(site).await,
+        OperatorStep::Recover => actions::recover(site).await,
+        OperatorStep::Backup => actions::backup(site).await,
+        OperatorStep::Restore => actions::restore(site).await,
+        OperatorStep::Demote(subject) => actions::demote(site, subject).await,
+        OperatorStep::Promote => actions::promote(site).await,
+        OperatorStep::Upgrade => actions::upgrade(site).await,
+        OperatorStep::PowerOff(subject) => faults::power_off(site, subject).await,
+        OperatorStep::LoseQuorum(survivor) => faults::lose_quorum(site, survivor).await,
+        OperatorStep::Cut(subject) => faults::cut(site, subject).await,
+        OperatorStep::HangDisk(subject) => faults::hang_disk(site, subject, false).await,
+        OperatorStep::HangDiskAndCut(subject) => faults::hang_disk(site, subject, true).await,
+        OperatorStep::SwitchOn(network) => faults::switch_on(site, network).await,
+        OperatorStep::Reconnect => faults::reconnect(site).await,
+        OperatorStep::Settle => steady::settle(site).await,
+        OperatorStep::Scale => steady::scale(site).await,
     };
     let deaths = site.cluster.deaths();
     ensure(deaths.is_empty(), &deaths.join("\n")).and(result)
 }
 
-async fn save_objects(site: &Site, directory: &Path) -> Result<(), Failure> {
+async fn save_objects(site: &OperatedCluster, directory: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(directory)?;
     for resource in ["nodes", "pods", "persistentvolumes", "events"] {
         if let Ok(list) = site.get(&format!("/api/v1/{resource}")).await {

@@ -135,7 +135,7 @@ pub struct LinkSurvey(Arc<Mutex<(LinkTable, Option<Instant>)>>);
 
 impl LinkSurvey {
     /// The links of one replica.
-    pub fn links_of(&self, id: u64) -> std::collections::BTreeMap<u64, links::Link> {
+    pub fn links_of(&self, id: u64) -> std::collections::BTreeMap<u64, links::PeerLink> {
         self.0.lock().0.of(id)
     }
 

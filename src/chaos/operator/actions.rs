@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::clients::Host;
+use super::clients::ClientHost;
 use super::history::NamedLoss;
 use super::manifests::{FENCED, LEDGER};
 use super::observe;
-use super::plan::Subject;
-use super::site::{Site, ensure, includes, retry};
+use super::plan::NodeChoice;
+use super::site::{OperatedCluster, ensure, includes, retry};
 use shoal_cli::client::resources::{items, text};
 use shoal_cli::failure::Failure;
 use shoal_model::json_text;
@@ -19,21 +19,21 @@ use shoal_model::json_text;
 const BACKUP_FILE: &str = "cluster.backup";
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-pub async fn drain(site: &Site, subject: Subject) -> Result<(), Failure> {
+pub async fn drain(site: &OperatedCluster, subject: NodeChoice) -> Result<(), Failure> {
     let host = site.resolve(subject).await?;
     run(site, &["drain", &host.plot.name]).await?;
     observe::services(site).await?;
     site.patch_node(&host, &json!({ "spec": { "unschedulable": null } })).await
 }
 
-pub async fn leave(site: &mut Site, subject: Subject) -> Result<(), Failure> {
+pub async fn leave(site: &mut OperatedCluster, subject: NodeChoice) -> Result<(), Failure> {
     let host = site.resolve(subject).await?;
     site.removed.push(host.clone());
     run(site, &["leave", &host.plot.name]).await?;
     observe::services(site).await
 }
 
-pub async fn force_leave(site: &mut Site) -> Result<(), Failure> {
+pub async fn force_leave(site: &mut OperatedCluster) -> Result<(), Failure> {
     site.removed.clone_from(&site.lost);
     for host in &site.removed {
         run(site, &["leave", &host.plot.name, "--force"]).await?;
@@ -42,7 +42,7 @@ pub async fn force_leave(site: &mut Site) -> Result<(), Failure> {
 }
 
 /// Releases the pods of the lost machines, and waits until those without a local volume run elsewhere.
-pub async fn release_pods(site: &Site) -> Result<(), Failure> {
+pub async fn release_pods(site: &OperatedCluster) -> Result<(), Failure> {
     for host in &site.lost {
         set_out_of_service(site, host, true).await?;
     }
@@ -50,7 +50,7 @@ pub async fn release_pods(site: &Site) -> Result<(), Failure> {
 }
 
 /// Adds or removes the taint, and keeps the node's other taints.
-pub async fn set_out_of_service(site: &Site, host: &Host, is_set: bool) -> Result<(), Failure> {
+pub async fn set_out_of_service(site: &OperatedCluster, host: &ClientHost, is_set: bool) -> Result<(), Failure> {
     let path = format!("/api/v1/nodes/{}", host.plot.name);
     let update = async || {
         let node = site.get(&path).await?;
@@ -64,7 +64,7 @@ pub async fn set_out_of_service(site: &Site, host: &Host, is_set: bool) -> Resul
 }
 
 /// Resets the removed machines and joins them under their old names.
-pub async fn join(site: &mut Site) -> Result<(), Failure> {
+pub async fn join(site: &mut OperatedCluster) -> Result<(), Failure> {
     for host in &site.removed {
         // The old release has no `--reset`, so the operator installs the new one first.
         site.cluster.machine(host.index)?.program.clone_from(&site.binary);
@@ -81,13 +81,13 @@ pub async fn join(site: &mut Site) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn end_exemption(site: &Site, host: &Host) {
+pub fn end_exemption(site: &OperatedCluster, host: &ClientHost) {
     for period in site.history().exemptions.iter_mut().filter(|period| period.node == host.plot.name) {
         period.until = period.until.min(site.now());
     }
 }
 
-pub async fn recover(site: &mut Site) -> Result<(), Failure> {
+pub async fn recover(site: &mut OperatedCluster) -> Result<(), Failure> {
     site.is_given_up = true;
     let site = &*site;
     let names = site.lost.iter().map(|host| host.plot.name.as_str()).collect::<Vec<_>>().join(",");
@@ -115,11 +115,11 @@ pub async fn recover(site: &mut Site) -> Result<(), Failure> {
     observe::statuses(site, &[host], allowance).await
 }
 
-pub async fn backup(site: &Site) -> Result<(), Failure> {
+pub async fn backup(site: &OperatedCluster) -> Result<(), Failure> {
     run(site, &["backup", BACKUP_FILE, "--plain"]).await.map(drop)
 }
 
-pub async fn restore(site: &Site) -> Result<(), Failure> {
+pub async fn restore(site: &OperatedCluster) -> Result<(), Failure> {
     run(site, &["restore", BACKUP_FILE, "--dry-run"]).await?;
     let output = run(site, &["restore", BACKUP_FILE, "-o", "json"]).await?;
     let report: Value = json_text::read(output.as_bytes())?;
@@ -128,19 +128,19 @@ pub async fn restore(site: &Site) -> Result<(), Failure> {
     Ok(std::fs::remove_file(site.files.join(BACKUP_FILE))?)
 }
 
-pub async fn demote(site: &Site, subject: Subject) -> Result<(), Failure> {
+pub async fn demote(site: &OperatedCluster, subject: NodeChoice) -> Result<(), Failure> {
     let host = site.resolve(subject).await?;
     set_role(site, &host, false).await
 }
 
-pub async fn promote(site: &Site) -> Result<(), Failure> {
+pub async fn promote(site: &OperatedCluster) -> Result<(), Failure> {
     for host in &site.hosts {
         set_role(site, host, true).await?;
     }
     Ok(())
 }
 
-async fn set_role(site: &Site, host: &Host, is_replica: bool) -> Result<(), Failure> {
+async fn set_role(site: &OperatedCluster, host: &ClientHost, is_replica: bool) -> Result<(), Failure> {
     let label = (!is_replica).then_some("false");
     site.patch_node(host, &json!({ "metadata": { "labels": { "shoal.dev/control": label } } })).await?;
     let has_role = async || {
@@ -150,7 +150,7 @@ async fn set_role(site: &Site, host: &Host, is_replica: bool) -> Result<(), Fail
     retry(site.settle, has_role).await
 }
 
-pub async fn upgrade(site: &mut Site) -> Result<(), Failure> {
+pub async fn upgrade(site: &mut OperatedCluster) -> Result<(), Failure> {
     let file = site.files.join("shoal");
     std::fs::copy(&site.binary, &file)?;
     // With another checksum, the nodes that already run this version restart too.
@@ -161,6 +161,6 @@ pub async fn upgrade(site: &mut Site) -> Result<(), Failure> {
 }
 
 /// Repeats a command that fails, for example because of an election. Each failure is printed.
-async fn run(site: &Site, arguments: &[&str]) -> Result<String, Failure> {
+async fn run(site: &OperatedCluster, arguments: &[&str]) -> Result<String, Failure> {
     retry(site.settle, async || site.shoal(arguments).await).await
 }

@@ -22,13 +22,13 @@ use shoal_cli::client::JSON;
 const READ_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A machine as its clients see it.
-pub struct Host {
+pub struct ClientHost {
     pub index: usize,
     pub plot: Plot,
     pub api: NodeApi,
 }
 
-impl Host {
+impl ClientHost {
     /// Creates a ConfigMap with the label `group`. Returns its revision if the write was acknowledged.
     pub async fn create_row(&self, name: &str, group: &str) -> Option<u64> {
         let metadata = json!({ "name": name, "labels": { "group": group } });
@@ -47,7 +47,7 @@ pub struct Recording {
 }
 
 /// Starts the clients, which stop when the result is dropped. `writes` is the file to which the pods append.
-pub fn start(recording: &Arc<Recording>, hosts: &[Arc<Host>], writes: File, every: Duration) -> JoinSet<()> {
+pub fn start(recording: &Arc<Recording>, hosts: &[Arc<ClientHost>], writes: File, every: Duration) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(follow_writes(Arc::clone(recording), writes));
     for host in hosts {
@@ -56,7 +56,7 @@ pub fn start(recording: &Arc<Recording>, hosts: &[Arc<Host>], writes: File, ever
     tasks
 }
 
-async fn send_requests(recording: Arc<Recording>, host: Arc<Host>, every: Duration) {
+async fn send_requests(recording: Arc<Recording>, host: Arc<ClientHost>, every: Duration) {
     let node = &host.plot.name;
     for number in 0..u64::MAX {
         let (name, sent) = (format!("row-{node}-{number}"), recording.start.elapsed());

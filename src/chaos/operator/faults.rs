@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::actions;
-use super::clients::Host;
+use super::clients::ClientHost;
 use super::history::Exemption;
 use super::manifests::FENCED;
 use super::observe;
-use super::plan::{BootNetwork, Subject};
-use super::site::{Site, VOTERS, ensure, includes, is_out, retry};
+use super::plan::{BootNetwork, NodeChoice};
+use super::site::{OperatedCluster, VOTERS, ensure, includes, is_out, retry};
 use crate::test_bed::disk::{FrozenDisk, unmount_below};
 use crate::test_bed::program::nft;
 use shoal_cli::failure::Failure;
@@ -20,14 +20,14 @@ use shoal_cli::failure::Failure;
 /// How long a situation is held, so that a pod that must not run has time to write.
 const HOLD: Duration = Duration::from_secs(3);
 
-pub async fn power_off(site: &mut Site, subject: Subject) -> Result<(), Failure> {
+pub async fn power_off(site: &mut OperatedCluster, subject: NodeChoice) -> Result<(), Failure> {
     site.lost = vec![site.resolve(subject).await?];
     cut_power(site).await?;
     observe::await_writers(site, &[FENCED]).await?;
     observe_members(site).await
 }
 
-pub async fn lose_quorum(site: &mut Site, survivor: Subject) -> Result<(), Failure> {
+pub async fn lose_quorum(site: &mut OperatedCluster, survivor: NodeChoice) -> Result<(), Failure> {
     let survivor = site.resolve(survivor).await?;
     site.lost = site.replicas(VOTERS).await?;
     site.lost.retain(|host| host.index != survivor.index);
@@ -35,7 +35,7 @@ pub async fn lose_quorum(site: &mut Site, survivor: Subject) -> Result<(), Failu
     observe_members(site).await
 }
 
-async fn cut_power(site: &mut Site) -> Result<(), Failure> {
+async fn cut_power(site: &mut OperatedCluster) -> Result<(), Failure> {
     set_network(site, BootNetwork::Isolated).await?;
     for host in &site.lost {
         site.log(&format!("  {} loses power", host.plot.name));
@@ -47,13 +47,13 @@ async fn cut_power(site: &mut Site) -> Result<(), Failure> {
     set_network(site, BootNetwork::Isolated).await
 }
 
-pub async fn cut(site: &mut Site, subject: Subject) -> Result<(), Failure> {
+pub async fn cut(site: &mut OperatedCluster, subject: NodeChoice) -> Result<(), Failure> {
     site.lost = vec![site.resolve(subject).await?];
     isolate(site).await?;
     observe::statuses(site, &site.lost, site.notice).await
 }
 
-pub async fn hang_disk(site: &mut Site, subject: Subject, is_cut: bool) -> Result<(), Failure> {
+pub async fn hang_disk(site: &mut OperatedCluster, subject: NodeChoice, is_cut: bool) -> Result<(), Failure> {
     let host = site.resolve(subject).await?;
     site.frozen = Some(FrozenDisk::freeze(&host.plot.data)?);
     site.lost = vec![host];
@@ -66,18 +66,18 @@ pub async fn hang_disk(site: &mut Site, subject: Subject, is_cut: bool) -> Resul
     Ok(())
 }
 
-async fn isolate(site: &Site) -> Result<(), Failure> {
+async fn isolate(site: &OperatedCluster) -> Result<(), Failure> {
     set_network(site, BootNetwork::Isolated).await?;
     observe::await_writers(site, &[FENCED]).await?;
     observe_members(site).await
 }
 
-async fn observe_members(site: &Site) -> Result<(), Failure> {
+async fn observe_members(site: &OperatedCluster) -> Result<(), Failure> {
     observe::statuses(site, &site.members(), site.notice).await?;
     observe::services(site).await
 }
 
-pub async fn switch_on(site: &mut Site, network: BootNetwork) -> Result<(), Failure> {
+pub async fn switch_on(site: &mut OperatedCluster, network: BootNetwork) -> Result<(), Failure> {
     set_network(site, network).await?;
     begin_exemptions(site, site.is_given_up && network != BootNetwork::Isolated);
     for host in &site.lost {
@@ -99,7 +99,7 @@ pub async fn switch_on(site: &mut Site, network: BootNetwork) -> Result<(), Fail
 }
 
 /// Ends the fault, and waits until each lost machine is in the cluster again or knows that it is out.
-pub async fn reconnect(site: &mut Site) -> Result<(), Failure> {
+pub async fn reconnect(site: &mut OperatedCluster) -> Result<(), Failure> {
     site.frozen = None;
     if site.is_given_up {
         // They may find each other before they find the cluster.
@@ -109,7 +109,7 @@ pub async fn reconnect(site: &mut Site) -> Result<(), Failure> {
     // The old release neither asks whether it was removed, nor responds to that question.
     let can_tell = !without_old(site, &site.replicas(VOTERS).await?).is_empty();
     let can_know =
-        |host: &Host| !includes(&site.removed, &host.plot.name) || (can_tell && !site.old.contains(&host.index));
+        |host: &ClientHost| !includes(&site.removed, &host.plot.name) || (can_tell && !site.old.contains(&host.index));
     let informed: Vec<_> = site.hosts.iter().filter(|host| can_know(host)).cloned().collect();
     observe::census(site, &informed).await?;
     informed.iter().for_each(|host| actions::end_exemption(site, host));
@@ -123,12 +123,12 @@ pub async fn reconnect(site: &mut Site) -> Result<(), Failure> {
     Ok(())
 }
 
-fn without_old(site: &Site, hosts: &[Arc<Host>]) -> Vec<Arc<Host>> {
+fn without_old(site: &OperatedCluster, hosts: &[Arc<ClientHost>]) -> Vec<Arc<ClientHost>> {
     hosts.iter().filter(|host| !site.old.contains(&host.index)).cloned().collect()
 }
 
 /// Given-up voters can confirm each other's pods. The old release starts pods unconfirmed, and needs its disk to fence.
-fn begin_exemptions(site: &Site, is_given_up: bool) {
+fn begin_exemptions(site: &OperatedCluster, is_given_up: bool) {
     let from = site.now();
     for host in site.lost.iter().filter(|host| is_given_up || site.old.contains(&host.index)) {
         let node = host.plot.name.clone();
@@ -136,7 +136,7 @@ fn begin_exemptions(site: &Site, is_given_up: bool) {
     }
 }
 
-async fn set_network(site: &Site, network: BootNetwork) -> Result<(), Failure> {
+async fn set_network(site: &OperatedCluster, network: BootNetwork) -> Result<(), Failure> {
     let unreachable = match network {
         BootNetwork::Connected => Vec::new(),
         BootNetwork::Isolated => site.hosts.clone(),

@@ -9,10 +9,10 @@ use std::time::Duration;
 use http::Method;
 
 use super::check::compare_views;
-use super::clients::Host;
+use super::clients::ClientHost;
 use super::history::{CensusView, PodRequest, RowAudit, StatusSample};
 use super::manifests::{PORTS, REQUEST_FILE, ROWS_FILE};
-use super::site::{Site, ensure, includes, is_out, retry};
+use super::site::{OperatedCluster, ensure, includes, is_out, retry};
 use crate::check::Verdict;
 use crate::history::workloads::PodRecord;
 use crate::node_api::ApiOutcome;
@@ -27,7 +27,7 @@ use shoal_model::CollectTree as _;
 const REQUESTS_PER_POD: usize = 12;
 
 /// Waits until each of these workloads writes on a member.
-pub async fn await_writers(site: &Site, workloads: &[&str]) -> Result<(), Failure> {
+pub async fn await_writers(site: &OperatedCluster, workloads: &[&str]) -> Result<(), Failure> {
     let (known, members) = (site.history().writes.len(), site.members());
     for workload in workloads {
         let has_written = async || {
@@ -42,7 +42,7 @@ pub async fn await_writers(site: &Site, workloads: &[&str]) -> Result<(), Failur
 }
 
 /// The Ready pods on members.
-pub async fn ready_pods(site: &Site, app: Option<&str>) -> Result<Vec<PodRecord>, Failure> {
+pub async fn ready_pods(site: &OperatedCluster, app: Option<&str>) -> Result<Vec<PodRecord>, Failure> {
     let mut found = pods(&site.server()?.api, app).await.map_err(Failure::new)?;
     let members = site.members();
     found.retain(|pod| pod.running && pod.ready && includes(&members, &pod.node));
@@ -50,7 +50,7 @@ pub async fn ready_pods(site: &Site, app: Option<&str>) -> Result<Vec<PodRecord>
 }
 
 /// Sends requests through each member until each Ready pod has responded, or is no longer Ready.
-pub async fn services(site: &Site) -> Result<(), Failure> {
+pub async fn services(site: &OperatedCluster) -> Result<(), Failure> {
     for pod in retry(site.settle, async || ready_pods(site, None).await).await? {
         let Some((app, port)) = PORTS.into_iter().find(|(app, _)| pod.name.starts_with(app)) else { continue };
         for host in site.members() {
@@ -71,7 +71,7 @@ pub async fn services(site: &Site) -> Result<(), Failure> {
 }
 
 /// Succeeds if a pod whose name starts with `pod` responds at a port of the machine.
-pub async fn request_pod(site: &Site, host: &Host, port: u16, pod: &str) -> Result<(), Failure> {
+pub async fn request_pod(site: &OperatedCluster, host: &ClientHost, port: u16, pod: &str) -> Result<(), Failure> {
     let mut response = String::new();
     for _ in 0..REQUESTS_PER_POD {
         response = http_get(host.plot.ip, port, site.request_timeout).await.map_err(Failure::new)?;
@@ -83,7 +83,7 @@ pub async fn request_pod(site: &Site, host: &Host, port: u16, pod: &str) -> Resu
 }
 
 /// Runs `shoal status --check` on each machine during a fault, until it fails or the node has had `allowance` to notice.
-pub async fn statuses(site: &Site, hosts: &[Arc<Host>], allowance: Duration) -> Result<(), Failure> {
+pub async fn statuses(site: &OperatedCluster, hosts: &[Arc<ClientHost>], allowance: Duration) -> Result<(), Failure> {
     let known_from = site.now() + allowance;
     for host in hosts {
         let sample = async || {
@@ -103,7 +103,7 @@ pub async fn statuses(site: &Site, hosts: &[Arc<Host>], allowance: Duration) -> 
 }
 
 /// Writes and then lists through each machine, until all agree or are out, and records the last round.
-pub async fn census(site: &Site, hosts: &[Arc<Host>]) -> Result<(), Failure> {
+pub async fn census(site: &OperatedCluster, hosts: &[Arc<ClientHost>]) -> Result<(), Failure> {
     let deadline = site.now() + site.notice;
     let last = RefCell::new(Vec::new());
     let round = async || {
@@ -134,7 +134,7 @@ pub async fn census(site: &Site, hosts: &[Arc<Host>]) -> Result<(), Failure> {
 }
 
 /// Reads the rows that the cluster and the database have.
-pub async fn audit(site: &Site) -> Result<(), Failure> {
+pub async fn audit(site: &OperatedCluster) -> Result<(), Failure> {
     let (at, request, server) = (site.now(), site.files.join(REQUEST_FILE), site.server()?);
     std::fs::write(&request, "")?;
     let mut stored = retry(site.settle, async || list_rows(&server, "rows").await).await?;
@@ -144,7 +144,7 @@ pub async fn audit(site: &Site) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn list_rows(host: &Host, group: &str) -> Result<BTreeSet<String>, Failure> {
+async fn list_rows(host: &ClientHost, group: &str) -> Result<BTreeSet<String>, Failure> {
     let query = format!("{}?labelSelector=group%3D{group}", path("v1", "configmaps"));
     match host.api.ask(Method::GET, &query, None).await {
         ApiOutcome::Done { body, stale: false } => {

@@ -1,7 +1,7 @@
 //! The sequence of steps of a run, as a pure function of its seed.
 //!
 //! A plan is a series of episodes. Each starts and ends with a healthy cluster of all machines. A machine that a fault
-//! hits is *lost* until [`Step::Reconnect`].
+//! hits is *lost* until [`OperatorStep::Reconnect`].
 
 use rand::Rng as _;
 use shoal_world::entropy::{Entropy as _, Rng, SeededEntropy};
@@ -14,7 +14,7 @@ const UPGRADE_EVERY: u64 = 5;
 
 /// A machine, chosen when the step starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Subject {
+pub enum NodeChoice {
     Leader,
     Follower,
     /// The machine of the StatefulSet pod with a local volume.
@@ -35,25 +35,25 @@ pub enum BootNetwork {
 
 /// An operator's action, a fault, or an observation. `docs/internals/chaos.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum OperatorStep {
     Deploy,
-    Drain(Subject),
-    Leave(Subject),
+    Drain(NodeChoice),
+    Leave(NodeChoice),
     OutOfService,
     ForceLeave,
     Join,
     Recover,
     Backup,
     Restore,
-    Demote(Subject),
+    Demote(NodeChoice),
     Promote,
     Upgrade,
-    PowerOff(Subject),
+    PowerOff(NodeChoice),
     /// Powers off all voters except this one.
-    LoseQuorum(Subject),
-    Cut(Subject),
-    HangDisk(Subject),
-    HangDiskAndCut(Subject),
+    LoseQuorum(NodeChoice),
+    Cut(NodeChoice),
+    HangDisk(NodeChoice),
+    HangDiskAndCut(NodeChoice),
     SwitchOn(BootNetwork),
     Reconnect,
     Settle,
@@ -61,33 +61,36 @@ pub enum Step {
 }
 
 /// Returns the steps of a seed. Consecutive seeds start with consecutive kinds of episodes; the rest is random.
-pub fn steps(seed: u64, episodes: u8) -> Vec<Step> {
+pub fn steps(seed: u64, episodes: u8) -> Vec<OperatorStep> {
     let rng = &mut SeededEntropy::new(seed).fork();
     let first = seed.wrapping_sub(1) % KINDS;
-    let mut steps = vec![Step::Deploy, Step::Settle];
+    let mut steps = vec![OperatorStep::Deploy, OperatorStep::Settle];
     steps.extend(episode(first, seed, rng));
     if seed.is_multiple_of(UPGRADE_EVERY) {
-        steps.extend([Step::Upgrade, Step::Settle]);
+        steps.extend([OperatorStep::Upgrade, OperatorStep::Settle]);
     }
     for index in 1..episodes {
         let kinds = if index == 1 && first >= FAULT_KINDS { FAULT_KINDS } else { KINDS };
         let (before, after) = match rng.random_range(0..3_u8) {
-            0 => (vec![Step::Backup], vec![Step::Restore, Step::Settle]),
-            1 => (vec![Step::Demote(any_subject(rng)), Step::Settle], vec![Step::Promote, Step::Settle]),
+            0 => (vec![OperatorStep::Backup], vec![OperatorStep::Restore, OperatorStep::Settle]),
+            1 => (
+                vec![OperatorStep::Demote(any_subject(rng)), OperatorStep::Settle],
+                vec![OperatorStep::Promote, OperatorStep::Settle],
+            ),
             _ => (Vec::new(), Vec::new()),
         };
         let (kind, variant) = (rng.random_range(0..kinds), rng.random());
         steps.extend([before, episode(kind, variant, rng), after].concat());
     }
-    steps.push(Step::Scale);
+    steps.push(OperatorStep::Scale);
     steps
 }
 
-fn episode(kind: u64, variant: u64, rng: &mut Rng) -> Vec<Step> {
+fn episode(kind: u64, variant: u64, rng: &mut Rng) -> Vec<OperatorStep> {
     use BootNetwork::{Connected, EachOther, Isolated};
-    use Step::{ForceLeave, Join, LoseQuorum, OutOfService, PowerOff, Reconnect, Recover, SwitchOn};
+    use OperatorStep::{ForceLeave, Join, LoseQuorum, OutOfService, PowerOff, Reconnect, Recover, SwitchOn};
     let subject = any_subject(rng);
-    let survivor = if rng.random() { Subject::Leader } else { Subject::Follower };
+    let survivor = if rng.random() { NodeChoice::Leader } else { NodeChoice::Follower };
     let boot_one = SwitchOn(if rng.random() { Connected } else { Isolated });
     let boot_voters = SwitchOn(match variant % 3 {
         0 => Isolated,
@@ -96,28 +99,28 @@ fn episode(kind: u64, variant: u64, rng: &mut Rng) -> Vec<Step> {
     });
     let mut steps = match kind {
         0 => vec![LoseQuorum(survivor), Recover, ForceLeave, boot_voters, Reconnect, Join],
-        1 => vec![PowerOff(Subject::Ledger), OutOfService, SwitchOn(Isolated), Reconnect],
-        2 => vec![Step::HangDiskAndCut(Subject::Fenced), Reconnect],
+        1 => vec![PowerOff(NodeChoice::Ledger), OutOfService, SwitchOn(Isolated), Reconnect],
+        2 => vec![OperatorStep::HangDiskAndCut(NodeChoice::Fenced), Reconnect],
         3 => vec![PowerOff(subject), OutOfService, ForceLeave, boot_one, Reconnect, Join],
         4 => vec![PowerOff(subject), boot_one, Reconnect],
-        5 => vec![Step::Cut(subject), Reconnect],
+        5 => vec![OperatorStep::Cut(subject), Reconnect],
         6 if (variant / KINDS).is_multiple_of(2) => vec![LoseQuorum(survivor), boot_one, Reconnect],
         6 => vec![LoseQuorum(survivor), Recover, boot_voters, Reconnect],
-        7 => vec![Step::Drain(subject)],
-        8 => vec![Step::Leave(subject), Join],
-        _ => vec![Step::HangDisk(subject), Reconnect],
+        7 => vec![OperatorStep::Drain(subject)],
+        8 => vec![OperatorStep::Leave(subject), Join],
+        _ => vec![OperatorStep::HangDisk(subject), Reconnect],
     };
-    steps.push(Step::Settle);
+    steps.push(OperatorStep::Settle);
     steps
 }
 
-fn any_subject(rng: &mut Rng) -> Subject {
+fn any_subject(rng: &mut Rng) -> NodeChoice {
     match rng.random_range(0..5_u8) {
-        0 => Subject::Leader,
-        1 => Subject::Follower,
-        2 => Subject::Database,
-        3 => Subject::Ledger,
-        _ => Subject::Fenced,
+        0 => NodeChoice::Leader,
+        1 => NodeChoice::Follower,
+        2 => NodeChoice::Database,
+        3 => NodeChoice::Ledger,
+        _ => NodeChoice::Fenced,
     }
 }
 
@@ -126,7 +129,7 @@ mod tests {
     use super::*;
     use crate::scenario::Scenario;
 
-    fn shipped(seed: u64) -> Vec<Step> {
+    fn shipped(seed: u64) -> Vec<OperatorStep> {
         let scenario = Scenario::parse(include_str!("../../../config/chaos/operator.toml")).unwrap();
         steps(seed, scenario.operator.unwrap().episodes)
     }
@@ -143,10 +146,17 @@ mod tests {
 
     #[test]
     fn the_seeds_of_the_planted_faults_start_with_their_situations() {
-        assert_eq!(shipped(1)[3..6], [Step::Recover, Step::ForceLeave, Step::SwitchOn(BootNetwork::Connected)]);
-        let stale_boot = [Step::PowerOff(Subject::Ledger), Step::OutOfService, Step::SwitchOn(BootNetwork::Isolated)];
+        assert_eq!(
+            shipped(1)[3..6],
+            [OperatorStep::Recover, OperatorStep::ForceLeave, OperatorStep::SwitchOn(BootNetwork::Connected)]
+        );
+        let stale_boot = [
+            OperatorStep::PowerOff(NodeChoice::Ledger),
+            OperatorStep::OutOfService,
+            OperatorStep::SwitchOn(BootNetwork::Isolated),
+        ];
         assert_eq!(shipped(2)[2..5], stale_boot);
-        assert_eq!(shipped(3)[2], Step::HangDiskAndCut(Subject::Fenced));
+        assert_eq!(shipped(3)[2], OperatorStep::HangDiskAndCut(NodeChoice::Fenced));
     }
 
     #[test]
@@ -158,13 +168,15 @@ mod tests {
             let (mut is_off, mut is_lost, mut is_removed) = (false, false, false);
             for step in plan {
                 match step {
-                    Step::PowerOff(_) | Step::LoseQuorum(_) => (is_off, is_lost) = (true, true),
-                    Step::Cut(_) | Step::HangDisk(_) | Step::HangDiskAndCut(_) => is_lost = true,
-                    Step::Leave(_) | Step::ForceLeave => is_removed = true,
-                    Step::Recover | Step::OutOfService => assert!(is_off, "seed {seed}"),
-                    Step::SwitchOn(_) => is_off = false,
-                    Step::Reconnect => is_lost = false,
-                    Step::Join => is_removed = false,
+                    OperatorStep::PowerOff(_) | OperatorStep::LoseQuorum(_) => (is_off, is_lost) = (true, true),
+                    OperatorStep::Cut(_) | OperatorStep::HangDisk(_) | OperatorStep::HangDiskAndCut(_) => {
+                        is_lost = true
+                    }
+                    OperatorStep::Leave(_) | OperatorStep::ForceLeave => is_removed = true,
+                    OperatorStep::Recover | OperatorStep::OutOfService => assert!(is_off, "seed {seed}"),
+                    OperatorStep::SwitchOn(_) => is_off = false,
+                    OperatorStep::Reconnect => is_lost = false,
+                    OperatorStep::Join => is_removed = false,
                     _ => assert!(!is_off && !is_lost && !is_removed, "seed {seed}: {step:?}"),
                 }
             }

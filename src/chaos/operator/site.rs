@@ -13,10 +13,10 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::clients::{self, Host, Recording};
+use super::clients::{self, ClientHost, Recording};
 use super::history::OperatorHistory;
 use super::manifests::{DATABASE, FENCED, LEDGER, WRITES_FILE};
-use super::plan::Subject;
+use super::plan::NodeChoice;
 use crate::cluster::Cluster;
 use crate::node_api::ApiOutcome;
 use crate::scenario::Scenario;
@@ -33,21 +33,21 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 pub const VOTERS: &[&str] = &["leader", "voter"];
 const KUBECONFIG_FILE: &str = "kubeconfig";
 
-pub struct Site {
+pub struct OperatedCluster {
     /// Declared before the cluster, so that the disk thaws before the processes are stopped.
     pub frozen: Option<FrozenDisk>,
     pub cluster: Cluster,
-    pub hosts: Vec<Arc<Host>>,
+    pub hosts: Vec<Arc<ClientHost>>,
     /// The directory with the operator's files and those that the pods share.
     pub files: PathBuf,
     /// The binary under test.
     pub binary: PathBuf,
     /// The machines that the current fault hit.
-    pub lost: Vec<Arc<Host>>,
+    pub lost: Vec<Arc<ClientHost>>,
     /// Whether a recovery gave up the lost machines.
     pub is_given_up: bool,
     /// The machines that were removed and have not joined again.
-    pub removed: Vec<Arc<Host>>,
+    pub removed: Vec<Arc<ClientHost>>,
     /// The indexes of the machines that run the old release.
     pub old: BTreeSet<usize>,
     /// The timeouts of a wait or a command, of a node's reaction, and of a request.
@@ -58,7 +58,7 @@ pub struct Site {
     _clients: JoinSet<()>,
 }
 
-impl Site {
+impl OperatedCluster {
     /// Takes over a new cluster and starts the clients.
     pub async fn new(cluster: Cluster, scenario: &Scenario, notice: Duration) -> Result<Self, Failure> {
         let files = cluster.ground.dir().canonicalize()?.join("shared");
@@ -69,7 +69,7 @@ impl Site {
         let binary = cluster.program.clone();
         let (mut hosts, mut old) = (Vec::new(), BTreeSet::new());
         for (index, (machine, api)) in cluster.machines.iter().zip(cluster.doors(request_timeout).await?).enumerate() {
-            hosts.push(Arc::new(Host { index, plot: machine.plot.clone(), api }));
+            hosts.push(Arc::new(ClientHost { index, plot: machine.plot.clone(), api }));
             old.extend((machine.program != binary).then_some(index));
         }
         let recording = Arc::new(Recording { start: Instant::now(), history: Mutex::default() });
@@ -104,13 +104,14 @@ impl Site {
     }
 
     /// The machines that are neither lost nor removed.
-    pub fn members(&self) -> Vec<Arc<Host>> {
-        let is_away = |host: &Host| includes(&self.lost, &host.plot.name) || includes(&self.removed, &host.plot.name);
+    pub fn members(&self) -> Vec<Arc<ClientHost>> {
+        let is_away =
+            |host: &ClientHost| includes(&self.lost, &host.plot.name) || includes(&self.removed, &host.plot.name);
         self.hosts.iter().filter(|host| !is_away(host)).cloned().collect()
     }
 
     /// The member to which the operator sends requests.
-    pub fn server(&self) -> Result<Arc<Host>, Failure> {
+    pub fn server(&self) -> Result<Arc<ClientHost>, Failure> {
         self.members().into_iter().next().ok_or_else(|| Failure::new("no member is left"))
     }
 
@@ -126,7 +127,7 @@ impl Site {
         }
     }
 
-    pub async fn patch_node(&self, host: &Host, patch: &Value) -> Result<(), Failure> {
+    pub async fn patch_node(&self, host: &ClientHost, patch: &Value) -> Result<(), Failure> {
         let path = format!("/api/v1/nodes/{}", host.plot.name);
         retry(self.settle, async || self.patch(&path, patch).await).await
     }
@@ -144,28 +145,28 @@ impl Site {
     }
 
     /// Runs a machine's own `shoal` as root on that machine.
-    pub async fn shoal_on(&self, host: &Host, arguments: &[&str]) -> Result<String, Failure> {
+    pub async fn shoal_on(&self, host: &ClientHost, arguments: &[&str]) -> Result<String, Failure> {
         let machine = self.cluster.machines.get(host.index).ok_or_else(|| Failure::new("no such machine"))?;
         let context = format!("shoal {} on {}", arguments.join(" "), host.plot.name);
         machine.command(arguments).await.map_err(|failure| failure.context(&context))
     }
 
     /// The machines whose replicas have one of these standings.
-    pub async fn replicas(&self, standings: &[&str]) -> Result<Vec<Arc<Host>>, Failure> {
+    pub async fn replicas(&self, standings: &[&str]) -> Result<Vec<Arc<ClientHost>>, Failure> {
         let quorum = retry(self.settle, async || self.get(QUORUM).await).await?;
         let replicas = items(&quorum, "replicas").iter();
         let matching = replicas.filter(|replica| standings.contains(&text(replica, "/standing").as_str()));
         Ok(matching.filter_map(|replica| self.host(&text(replica, "/node"))).collect())
     }
 
-    pub async fn resolve(&self, subject: Subject) -> Result<Arc<Host>, Failure> {
+    pub async fn resolve(&self, subject: NodeChoice) -> Result<Arc<ClientHost>, Failure> {
         let find = async || {
             let host = match subject {
-                Subject::Leader => self.replicas(&["leader"]).await?.pop(),
-                Subject::Follower => self.replicas(&["voter"]).await?.pop(),
-                Subject::Database => self.last_writer(DATABASE),
-                Subject::Ledger => self.last_writer(LEDGER),
-                Subject::Fenced => self.last_writer(FENCED),
+                NodeChoice::Leader => self.replicas(&["leader"]).await?.pop(),
+                NodeChoice::Follower => self.replicas(&["voter"]).await?.pop(),
+                NodeChoice::Database => self.last_writer(DATABASE),
+                NodeChoice::Ledger => self.last_writer(LEDGER),
+                NodeChoice::Fenced => self.last_writer(FENCED),
             };
             host.ok_or_else(|| Failure::new(format!("no machine matches {subject:?}")))
         };
@@ -174,21 +175,21 @@ impl Site {
         Ok(host)
     }
 
-    fn last_writer(&self, workload: &str) -> Option<Arc<Host>> {
+    fn last_writer(&self, workload: &str) -> Option<Arc<ClientHost>> {
         self.host(&self.history().writes.iter().rfind(|write| write.workload == workload)?.node)
     }
 
-    fn host(&self, name: &str) -> Option<Arc<Host>> {
+    fn host(&self, name: &str) -> Option<Arc<ClientHost>> {
         self.hosts.iter().find(|host| host.plot.name == name).cloned()
     }
 }
 
-pub fn includes(hosts: &[Arc<Host>], name: &str) -> bool {
+pub fn includes(hosts: &[Arc<ClientHost>], name: &str) -> bool {
     hosts.iter().any(|host| host.plot.name == name)
 }
 
 /// Whether the node has recorded that it is out of its cluster.
-pub fn is_out(host: &Host) -> bool {
+pub fn is_out(host: &ClientHost) -> bool {
     host.plot.data.join("out.json").exists()
 }
 

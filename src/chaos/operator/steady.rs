@@ -4,13 +4,13 @@ use serde_json::json;
 
 use super::manifests::{self, SLEEPER, SLEEPER_PORT, WEB_REPLICAS, WITNESS, WRITERS};
 use super::observe;
-use super::site::{Site, VOTERS, ensure, retry};
+use super::site::{OperatedCluster, VOTERS, ensure, retry};
 use crate::workloads::create;
 use crate::workloads::manifests::{WEB, path};
 use shoal_cli::client::resources::text;
 use shoal_cli::failure::Failure;
 
-pub async fn deploy(site: &Site) -> Result<(), Failure> {
+pub async fn deploy(site: &OperatedCluster) -> Result<(), Failure> {
     let server = site.server()?;
     for object in manifests::all(&site.files) {
         let attempt = async || {
@@ -25,7 +25,7 @@ pub async fn deploy(site: &Site) -> Result<(), Failure> {
 }
 
 /// Waits until every machine reports `healthy` and every workload runs, and then observes everything.
-pub async fn settle(site: &Site) -> Result<(), Failure> {
+pub async fn settle(site: &OperatedCluster) -> Result<(), Failure> {
     for host in &site.hosts {
         site.patch_node(host, &json!({ "metadata": { "labels": { "shoal.dev/ingress": "true" } } })).await?;
     }
@@ -48,7 +48,7 @@ pub async fn settle(site: &Site) -> Result<(), Failure> {
 }
 
 /// Shows that the autoscaler and sleep still work.
-pub async fn scale(site: &Site) -> Result<(), Failure> {
+pub async fn scale(site: &OperatedCluster) -> Result<(), Failure> {
     let autoscaler = format!("{}/{WEB}", path("autoscaling/v2", "horizontalpodautoscalers"));
     let patch = json!({ "spec": { "maxReplicas": WEB_REPLICAS + 1 } });
     retry(site.settle, async || site.patch(&autoscaler, &patch).await).await?;
@@ -61,13 +61,13 @@ pub async fn scale(site: &Site) -> Result<(), Failure> {
     observe::services(site).await
 }
 
-async fn wake(site: &Site) -> Result<(), Failure> {
+async fn wake(site: &OperatedCluster) -> Result<(), Failure> {
     let server = site.server()?;
     let result = retry(site.settle, async || observe::request_pod(site, &server, SLEEPER_PORT, SLEEPER).await).await;
     result.map_err(|failure| failure.context("the sleeping workload does not wake"))
 }
 
-async fn await_pods(site: &Site, app: &str, count: usize) -> Result<(), Failure> {
+async fn await_pods(site: &OperatedCluster, app: &str, count: usize) -> Result<(), Failure> {
     let has_count = async || {
         let ready = observe::ready_pods(site, Some(app)).await?.len();
         ensure(ready == count, &format!("{app} has {ready} Ready pods instead of {count}"))

@@ -10,7 +10,7 @@ pub mod links;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::links::{Link, LinkKind};
+use self::links::{LinkKind, PeerLink};
 use shoal_model::CollectTree as _;
 
 /// A learner that is further behind than so many entries is not made a voter: writes would wait for it.
@@ -67,7 +67,7 @@ pub struct Replica {
     /// How its node is.
     pub health: NodeHealth,
     /// The measured links to other replicas, by Raft ID.
-    pub links: BTreeMap<u64, Link>,
+    pub links: BTreeMap<u64, PeerLink>,
 }
 
 impl Replica {
@@ -83,9 +83,9 @@ impl Replica {
     /// The number of `others` to which the link is indirect, or has yet to be measured.
     fn missing_links(&self, others: &[&Self]) -> usize {
         let is_missing = |other: &Self| match self.links.get(&other.id) {
-            Some(Link { kind: LinkKind::Direct, .. }) => false,
-            Some(Link { kind: LinkKind::Indirect, .. }) => true,
-            Some(Link { kind: LinkKind::Unreported, age }) if *age >= UNREPORTED_AFTER => false,
+            Some(PeerLink { kind: LinkKind::Direct, .. }) => false,
+            Some(PeerLink { kind: LinkKind::Indirect, .. }) => true,
+            Some(PeerLink { kind: LinkKind::Unreported, age }) if *age >= UNREPORTED_AFTER => false,
             _ => other.id != self.id && other.health == NodeHealth::Well,
         };
         others.iter().filter(|other| is_missing(other)).count()
@@ -95,7 +95,7 @@ impl Replica {
 /// Whether a learner has a link that should be measured again soon, because its promotion may be waiting for it.
 pub fn has_new_links(replicas: &[Replica]) -> bool {
     let live = || replicas.iter().filter(|one| one.health == NodeHealth::Well);
-    let is_new = |link: &Link| link.kind != LinkKind::Direct && link.age < LINK_SETTLES_WITHIN;
+    let is_new = |link: &PeerLink| link.kind != LinkKind::Direct && link.age < LINK_SETTLES_WITHIN;
     let mut learners = live().filter(|one| !one.votes);
     learners.any(|one| live().any(|other| other.id != one.id && one.links.get(&other.id).is_none_or(is_new)))
 }

@@ -18,7 +18,7 @@ pub enum LinkKind {
 
 /// The last known path between two replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Link {
+pub struct PeerLink {
     pub kind: LinkKind,
     /// For how long every survey has found this kind.
     pub age: Duration,
@@ -47,7 +47,7 @@ impl LinkReport {
 
 /// The links between the replicas of the last survey, by Raft ID.
 #[derive(Debug, Default)]
-pub struct LinkTable(BTreeMap<u64, BTreeMap<u64, Link>>);
+pub struct LinkTable(BTreeMap<u64, BTreeMap<u64, PeerLink>>);
 
 impl LinkTable {
     /// Records a survey that ended `elapsed` after the previous one. `reports` and their peers have the order of `ids`.
@@ -69,14 +69,14 @@ impl LinkTable {
                 let confirmed = known.filter(|known| Some(known.kind) == found);
                 let age = confirmed.map_or(Duration::ZERO, |known| known.age + elapsed);
                 if let Some(kind) = found.or(known.map(|known| known.kind)) {
-                    self.0.entry(*id).or_default().insert(*peer, Link { kind, age });
+                    self.0.entry(*id).or_default().insert(*peer, PeerLink { kind, age });
                 }
             }
         }
     }
 
     /// The links of one replica.
-    pub fn of(&self, id: u64) -> BTreeMap<u64, Link> {
+    pub fn of(&self, id: u64) -> BTreeMap<u64, PeerLink> {
         self.0.get(&id).cloned().unwrap_or_default()
     }
 }

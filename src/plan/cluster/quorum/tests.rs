@@ -17,7 +17,7 @@ pub(super) fn cluster(n: u64, votes: u64) -> Vec<Replica> {
         holds_key: id <= votes,
         lag: 0,
         health: NodeHealth::Well,
-        links: (1..=n).map(|peer| (peer, Link { kind: LinkKind::Direct, age: Duration::ZERO })).collect(),
+        links: (1..=n).map(|peer| (peer, PeerLink { kind: LinkKind::Direct, age: Duration::ZERO })).collect(),
     };
     (1..=n).map(replica).collect()
 }
