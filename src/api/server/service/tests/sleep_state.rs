@@ -21,10 +21,13 @@ async fn a_rollback_keeps_a_deployment_asleep_and_removing_the_annotation_stops_
         let labels = json!({ "app": name });
         let pod = json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "web", "image": "web:2" }] } });
         let spec = json!({ "replicas": 0, "selector": { "matchLabels": labels }, "template": pod });
-        let metadata = json!({ "name": name, "annotations": { "shoal.dev/asleep": "3" } });
+        let state = json!({ "shoal.dev/asleep": "3", "shoal.dev/sleep-deadline": "2020-01-01T00:00:00Z" });
+        let metadata = json!({ "name": name, "annotations": state });
         api.ok("POST", DEPLOYMENTS, json!({ "metadata": metadata, "spec": spec })).await;
         let path = format!("{DEPLOYMENTS}/{name}");
         assert_eq!(api.patch(&path, "json-patch", patch).await.code, 200, "{name}");
-        assert_eq!(api.get(&path).await["metadata"]["annotations"]["shoal.dev/asleep"], expected, "{name}");
+        let kept = &api.get(&path).await["metadata"]["annotations"];
+        assert_eq!(kept["shoal.dev/asleep"], expected, "{name}");
+        assert_eq!(kept["shoal.dev/sleep-deadline"].is_null(), expected.is_null(), "{name}");
     }
 }
