@@ -63,6 +63,7 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
         let effects = [
             "its pods stop; local volumes and images stay".to_owned(),
             "its keys and store are set aside; if it has the only replica, the cluster then needs a backup".to_owned(),
+            "a store that was set aside earlier is deleted".to_owned(),
         ];
         flags.confirmation.ask(&format!("Node {} will give up its membership:", settings.name), &effects)?;
         return take_down(&settings, DownMode::Reset).map(|()| ExitCode::SUCCESS);

@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::members;
 use shoal_actors::agent::images::NodeImages;
 use shoal_actors::node::restart::{Restart, Restarts};
+use shoal_actors::node::standing::out::OutReason;
 use shoal_actors::node::{Node, boot, rejoin};
 use shoal_actors::settings::NodeSettings;
 use shoal_api::credentials::authn::Peer;
@@ -105,6 +106,8 @@ impl RunningNode {
     /// Stops the node before `restart`. The fenced pods of a node that is out get no more time.
     pub async fn stop_for(&self, restart: &Restart) {
         match restart {
+            // It has no quorum. Giving it up would write the rejoin note, which prevents a recovery from its store.
+            Restart::Out(record) if record.reason == OutReason::Superseded => {}
             Restart::Out(record) => self.node.store.give_up(&record.reported_by),
             _ => self.prepare_restart().await,
         }

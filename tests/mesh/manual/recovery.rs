@@ -163,6 +163,7 @@ fn restore_of_the_only_voter_and_the_return_of_the_other_nodes() {
     worker.up(&[]);
     wait_out(&worker, "was replaced");
     wait_out(&n2, "was replaced");
+    assert!(!n2.data.join("rejoin").exists(), "the standby's store must stay usable for a recovery");
     n2.curl(&[&workloads.database_url]).expect("a pod on a local volume keeps running");
     n2.curl(&[&workloads.job_url]).expect_err("the new cluster can start the Job again");
     assert!(n2.edge_pid().is_some());
