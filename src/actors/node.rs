@@ -9,11 +9,11 @@ mod followed;
 pub mod history;
 pub mod host_network;
 pub mod joining;
+pub mod member_check;
 mod node_parts;
 pub mod rejoin;
 pub mod remembered;
 pub mod restart;
-pub mod standing;
 mod undo;
 
 use std::collections::BTreeSet;
@@ -33,12 +33,12 @@ use super::agent::state_guard::StateGuard;
 use super::agent::tokens::{AuthorizedTokens, PodTokens};
 use super::agent::{Agent, AgentServices};
 use super::autoscaling::host::AutoscalerHost;
+use super::cluster::admission_status::AdmissionReports;
 use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::senders;
 use super::control::crash_reports::CrashReports;
 use super::control::host::{self, Host};
 use super::control::leader_lease::LeaderLease;
-use super::cluster::admission_status::AdmissionReports;
 use super::control::report::{Board, Reports};
 use super::control::{self, Control};
 use super::executor::{Authorized, Executor};
@@ -52,8 +52,8 @@ use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol as _;
 use shoal_model::{CollectTree as _, ObjectKey, Revision};
-use shoal_plan::cluster::placement;
 use shoal_plan as plan;
+use shoal_plan::cluster::placement;
 use shoal_registry::Registry;
 use shoal_registry::admission;
 use shoal_registry::authz::{self, Authorizer};
@@ -334,7 +334,8 @@ fn control(parts: &NodeParts, controllers: Vec<Arc<dyn plan::Controller>>, core:
         let executor: Arc<dyn Executor> = registry.clone();
         let control = |controller| {
             let world = parts.world.clone();
-            Control::new(controller, cache.clone(), executor.clone(), world, metrics.clone(), parts.guard.clone()).child()
+            Control::new(controller, cache.clone(), executor.clone(), world, metrics.clone(), parts.guard.clone())
+                .child()
         };
         return controllers.into_iter().map(control).collect();
     };

@@ -27,7 +27,7 @@ use super::failure::Failure;
 use super::settings::SYSTEM_DATA;
 use super::{control, started};
 use shoal_actors::node::boot::ADMIN_KUBECONFIG;
-use shoal_actors::node::standing::out::OutRecord;
+use shoal_actors::node::member_check::out::OutRecord;
 use shoal_actors::settings::NodeSettings;
 
 /// How long a write waits for a new cluster to create its system namespaces.

@@ -20,7 +20,7 @@ use super::install::unit;
 use super::lock::{Error as LockError, NodeLock};
 use super::{client, started};
 use shoal_actors::node::boot::platform;
-use shoal_actors::node::standing::reset;
+use shoal_actors::node::member_check::reset;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_runtime::logs::var_log::VarLog;
 use shoal_runtime::network::bridge::BridgeNetwork;
@@ -136,7 +136,10 @@ fn reset_membership(settings: &NodeSettings) -> Result<(), Failure> {
     let aside = reset::run(&settings.data, SystemClock.now())
         .map_err(|error| Failure::new(format!("failed to reset the node in {}: {error}", settings.data.display())))?;
     let name = &settings.name;
-    println!("node {name} is reset; its local volumes and images are kept, and its old keys are in {}", aside.display());
+    println!(
+        "node {name} is reset; its local volumes and images are kept, and its old keys are in {}",
+        aside.display()
+    );
     println!("join it again with a token; if the cluster still lists it, first run `shoal leave {name} --force` there");
     Ok(())
 }

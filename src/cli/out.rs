@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::failure::Failure;
 use crate::{client, down, install};
 use shoal_actors::node::boot::platform;
-use shoal_actors::node::standing::out::{OutReason, OutRecord};
+use shoal_actors::node::member_check::out::{OutReason, OutRecord};
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 
 /// The time between SIGTERM and SIGKILL. The cluster replaces the pods of a removed node after 40 s.

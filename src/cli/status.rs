@@ -14,7 +14,7 @@ use super::client::{self, Session};
 use super::failure::{FAILED, Failure};
 use super::{actors, logging};
 use crate::terminal::escape;
-use shoal_actors::node::standing::out::OutRecord;
+use shoal_actors::node::member_check::out::OutRecord;
 use shoal_plan::cluster::status::{ClusterHealth, HealthVerdict, NodeSummary, StatusReport, TaskSummary};
 use shoal_world::clock::{Clock as _, SystemClock};
 

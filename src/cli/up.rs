@@ -21,8 +21,8 @@ use super::settings::{LogFormat, Settings, Sources};
 use super::{control, doctor, install, leave, logging, preflight, ranges, started};
 use shoal_actors::edge_process::{self, LogOptions};
 use shoal_actors::node::boot::ADMIN_KUBECONFIG;
+use shoal_actors::node::member_check::out::OutRecord;
 use shoal_actors::node::restart::{Restart, Restarts};
-use shoal_actors::node::standing::out::OutRecord;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_runtime::machine;
 
@@ -80,6 +80,13 @@ pub fn run(flags: UpFlags, run_out: RunOut) -> Result<ExitCode, Failure> {
     }
 }
 
+fn record_departure(name: &str, data: &Path) {
+    eprintln!("node {name} has left the cluster");
+    if let Err(error) = leave::note(data) {
+        eprintln!("failed to record in {} that the node has left: {error}", data.display());
+    }
+}
+
 /// Serves until the node ends, or is to begin anew.
 async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
@@ -110,10 +117,7 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
                 announce(&name, &node.url(), &kubeconfig, node.is_dashboard_enabled());
             }
             () = &mut control => {
-                eprintln!("node {name} has left the cluster");
-                if let Err(error) = leave::note(&data) {
-                    eprintln!("failed to record in {} that the node has left: {error}", data.display());
-                }
+                record_departure(&name, &data);
                 eprintln!("stopping; containers keep running (`shoal down` stops them)");
                 node.stop().await;
                 stop_edge(run);

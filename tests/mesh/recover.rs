@@ -1,6 +1,6 @@
 //! Two of three voters gone: what the last one still answers, and a cluster rebuilt from it in one command.
 
-pub mod standing;
+pub mod member_check;
 
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 

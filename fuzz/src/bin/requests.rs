@@ -10,7 +10,7 @@ use shoal_actors::cluster::senders;
 use shoal_actors::control::crash_reports::CrashReports;
 use shoal_actors::control::report::Reports;
 use shoal_actors::network::hold::calls::{ActivityCalls, WakeCalls};
-use shoal_actors::node::standing::verdict::{StandingRequest, StandingResponse};
+use shoal_actors::node::member_check::verdict::{StandingRequest, StandingResponse};
 use shoal_actors::upgrade::protocol::UpgradeCalls;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::requested_key;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::standing::out::OutRecord;
+use super::member_check::out::OutRecord;
 use shoal_store::recovery::Rebuild;
 
 /// Why the tree is to end and to start again.

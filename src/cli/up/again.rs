@@ -7,8 +7,8 @@ use std::process::{Command, ExitCode};
 
 use crate::failure::Failure;
 use shoal_actors::node::boot;
+use shoal_actors::node::member_check::contacts::Contacts;
 use shoal_actors::node::restart::Restart;
-use shoal_actors::node::standing::contacts::Contacts;
 use shoal_actors::settings::NodeSettings;
 
 /// This program where its file was replaced since.

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::failure::Failure;
 use crate::settings::{Settings, TOKEN_VARIABLE};
 use crate::token;
-use shoal_actors::node::standing::reset;
+use shoal_actors::node::member_check::reset;
 use shoal_actors::settings::Secret;
 
 /// Bytes of a token's file.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::page;
 use super::procedure::{PAGE, Procedure};
 use crate::mesh::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
-use crate::mesh::recover::standing::{found_again, stays_member, wait_out};
+use crate::mesh::recover::member_check::{found_again, stays_member, wait_out};
 
 /// A server that records its starts in its volume, and a Job that serves too.
 const WORKLOADS: &str = r#"

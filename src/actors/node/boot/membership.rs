@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::node::joining;
+use crate::node::member_check::{contacts, reset};
 use crate::node::remembered::{ClusterFacts, Remembered};
-use crate::node::standing::{contacts, reset};
 use crate::settings::{NetworkSettings, NodeSettings};
 use shoal_mesh::identity::{ApiNames, Identity, Lifetimes, forget_given};
 use shoal_mesh::membership::{MAX_AHEAD, generation};

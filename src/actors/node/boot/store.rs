@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::membership::NodeMembership;
 use super::{Error, store_options};
 use crate::cluster::replicas::MeshPeers;
-use crate::node::standing::watch::StandingWatch;
+use crate::node::member_check::watch::StandingWatch;
 use crate::node::{rejoin, remembered};
 use crate::settings::NodeSettings;
 use shoal_mesh::handle::Mesh;
@@ -56,7 +56,9 @@ impl Opening<'_> {
         }
         match self.attempt().await {
             Err(error) if rejoin::mends(&error) => self.mend(error).await,
-            Err(error) if !self.place.remembered.only_voter && rejoin::is_key_lost(data, &error) => self.mend(error).await,
+            Err(error) if !self.place.remembered.only_voter && rejoin::is_key_lost(data, &error) => {
+                self.mend(error).await
+            }
             opened => opened.map_err(|error| self.failed(error)),
         }
     }

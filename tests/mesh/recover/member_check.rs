@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use shoal::actors::node::standing::verdict::StandingResponse;
+use shoal::actors::node::member_check::verdict::StandingResponse;
 use shoal::mesh::identity::{Identity, Lifetimes, LiveIdentity, Revocations};
 use shoal::mesh::join::{self, JoinDoor};
 use shoal::mesh::quic::{Endpoint, PortLimits};
