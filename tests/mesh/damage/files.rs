@@ -100,6 +100,8 @@ fn follow_advice_on_a_worker(cases: &[(&[&str], &str)]) {
     let a = found(&segment);
     let mut w = Machine::worker(&segment, "w", "hollow", &a);
     let volume = write_volume(&w);
+    restart_with_corrupt(&mut w, &["pki/store.keys"]);
+    assert!(w.data.join("pki/store-damaged.keys").exists());
     for (files, cause) in cases {
         corrupt(&mut w, files);
         if files.is_empty() {

@@ -127,11 +127,13 @@ impl KeyRepair {
 #[async_trait]
 impl Handler<LostKeyCalls> for KeyRepair {
     async fn handle(&self, from: &NodeId, _request: ()) -> Result<Option<Keys>, Rejection> {
+        // A replica that is cut off may still list a node that has lost its vote.
+        let is_current = self.store.barrier().await.is_ok();
         let mut is_voter = false;
         for replica in self.store.members().into_iter().filter(|replica| *replica.node == *from.0) {
             self.leader_state.lock().forget_key_of(replica.raft_id);
             is_voter |= replica.standing != ReplicaRole::Learner;
         }
-        Ok(if is_voter { self.keys.identity.lock().keys() } else { None })
+        Ok(if is_current && is_voter { self.keys.identity.lock().keys() } else { None })
     }
 }

@@ -182,7 +182,7 @@ fn load(settings: &NodeSettings, remembered: &Remembered, world: &World) -> Resu
         return Err(Error::Renamed { was: remembered.name.clone(), is: settings.name.clone() });
     }
     let pki = settings.data.join("pki");
-    let is_alone = remembered.only_voter && remembered.peers.is_empty();
+    let is_alone = remembered.raft_id != WORKER && remembered.only_voter && remembered.peers.is_empty();
     shoal_mesh::identity::repair(&pki, is_alone, world.clock.now())?;
     let found = Identity::load(&pki, &name(settings), &lifetimes(settings), world.clock.now())?;
     found.ok_or(Error::NoKeys { directory: pki.display().to_string() })

@@ -54,11 +54,11 @@ impl Opening<'_> {
         {
             return Ok(store);
         }
+        // A worker knows no voters, so `only_voter` is true for it.
+        let can_copy = !self.place.remembered.only_voter || self.place.remembered.raft_id == store::WORKER;
         match self.attempt().await {
             Err(error) if rejoin::mends(&error) => self.mend(error).await,
-            Err(error) if !self.place.remembered.only_voter && rejoin::is_key_lost(data, &error) => {
-                self.mend(error).await
-            }
+            Err(error) if can_copy && rejoin::is_key_lost(data, &error) => self.mend(error).await,
             opened => opened.map_err(|error| self.failed(error)),
         }
     }
