@@ -39,8 +39,8 @@ pub const KUBERNETES_1_37: u32 = 10;
 /// From here on local volumes may be snapshotted, restored and moved, and changes undone. Older replicas would
 /// provision an empty volume in place of a copy, and would not record history.
 pub const PROCEDURES: u32 = 11;
-/// From here on a cluster has an identity apart from its CA, and the leader records which nodes serve Ingress. Older
-/// nodes would neither present that identity nor follow that record.
+/// From here on the leader records which nodes serve Ingress, and every replica reports its direct links. Older nodes
+/// would not follow that record, and report nothing.
 pub const RETURNING_NODES: u32 = 12;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
