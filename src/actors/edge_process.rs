@@ -117,11 +117,20 @@ impl EdgeSupervisor {
 
     /// Waits until tables can be made that are no older than those being served. Returns the edge process, if one runs.
     async fn wait_until_current(&self, source: &mut TableSource) -> io::Result<Option<EdgeLink>> {
+        let mut next_start = Instant::now();
         loop {
             let running = launch::find(&self.launcher.run).await?;
             let greeting = running.as_ref().map(|link| link.greeting.clone()).unwrap_or_default();
-            let is_complete = source.has_begun() && !restore::is_awaited(&self.cache.snapshot());
-            if is_complete && self.is_current(greeting.revision).await {
+            let has_begun = source.has_begun();
+            if restore::is_awaited(&self.cache.snapshot()) {
+                if has_begun && running.is_none() && next_start <= Instant::now() {
+                    next_start = Instant::now() + CHECK_EVERY;
+                    if let Err(error) = self.start_during_hold(source).await {
+                        tracing::warn!(%error, "failed to start the edge process; will retry");
+                        next_start += RETRY_PROCESS_EVERY;
+                    }
+                }
+            } else if has_begun && self.is_current(greeting.revision).await {
                 self.handle.set_current();
                 if source.prepare(greeting.serves_ingress) {
                     return Ok(running);
@@ -129,6 +138,17 @@ impl EdgeSupervisor {
             }
             let _ = timeout(COLLECT_EVERY, self.handle.applied.wake.notified()).await;
         }
+    }
+
+    /// Replaces an edge process that was lost with its tables during the restore hold, so that external names resolve.
+    /// The cache is not marked as current, because that would replace the Service rules of the kept containers.
+    async fn start_during_hold(&self, source: &mut TableSource) -> io::Result<()> {
+        let sockets = self.launcher.sockets(None).await?;
+        let tables = source.full();
+        source.resend();
+        let (link, _) = self.launcher.start(&sockets, tables).await?;
+        tracing::warn!(pid = link.greeting.pid, "started the edge process without the tables of the former store");
+        Ok(())
     }
 
     /// Whether the cache may replace tables of revision `served`. A lower revision counts only if a quorum confirms it as the

@@ -3,6 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+
 use super::super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
 use crate::cluster::node::{text, web};
 
@@ -79,6 +81,7 @@ fn containers_and_their_service_survive_a_new_store_until_the_restore() {
     a.shoal(&["backup", "--plain", text(&backup)]);
     a.serve("newer");
     let newer = format!("http://{}:8080/", a.field("pod/newer", ".status.podIP"));
+    let edge = a.edge_pid().expect("an edge process");
 
     a.terminate_node_process();
     for entry in fs::read_dir(a.data.join("store")).expect("list the store") {
@@ -91,6 +94,9 @@ fn containers_and_their_service_survive_a_new_store_until_the_restore() {
     a.kill_node_process();
     a.up(&[]);
     a.wait_usable();
+    assert_eq!(a.edge_pid(), Some(edge));
+    kill(edge, Signal::SIGKILL).expect("kill the edge process");
+    wait_until("the edge process is replaced", PATIENCE, || same(a.edge_pid().is_some_and(|pid| pid != edge), true));
     holds("both pods respond", OBSERVATION, || a.curl(&[&newer]).and_then(|_| is_served(&a)));
     let alarms = a.quorum().expect("read the status")["alarms"].to_string();
     assert!(alarms.contains("shoal restore"), "{alarms}");
