@@ -28,7 +28,9 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Runs until the agent ends. The gate must be open.
 pub(super) async fn run(gate: StateGate, agent: ActorRef<Message>) {
-    tokio::join!(confirm(&gate, &agent), hold_for_restore(&gate, &agent));
+    // Read before `confirm` records the present boot.
+    let is_same_boot = gate.is_same_boot();
+    tokio::join!(confirm(&gate, &agent), hold_for_restore(&gate, &agent, is_same_boot));
     std::future::pending().await
 }
 
@@ -42,10 +44,10 @@ async fn confirm(gate: &StateGate, agent: &ActorRef<Message>) {
     gate.state_guard.record_confirmation(&gate.own_pods.node.machine.boot_id).await;
 }
 
-async fn hold_for_restore(gate: &StateGate, agent: &ActorRef<Message>) {
+async fn hold_for_restore(gate: &StateGate, agent: &ActorRef<Message>, is_same_boot: bool) {
     let Some(until) = gate.state_guard.held_until() else { return };
     tracing::warn!(until = %until.rfc3339(), "{}", StartWait::Restore.message());
-    wait_for_restore(gate, until).await;
+    wait_for_restore(gate, until, is_same_boot).await;
     // The replacement of an unclaimed pod may use the same volume, so the removal comes before any start.
     let removal = async {
         while !remove_unclaimed(gate).await {
@@ -61,7 +63,7 @@ async fn hold_for_restore(gate: &StateGate, agent: &ActorRef<Message>) {
 }
 
 /// Returns after a restore of the whole cluster, at `until`, or if nothing is left to keep, but never during a restore.
-async fn wait_for_restore(gate: &StateGate, until: Timestamp) {
+async fn wait_for_restore(gate: &StateGate, until: Timestamp, is_same_boot: bool) {
     let (objects, clock) = (&gate.own_pods.objects, &gate.orphans.storage.clock);
     let mut deadline = Instant::now() + until.since(clock.now()).min(RESTORE_HOLD);
     let mut watcher = Watcher::new(objects.clone(), Scope::resource(id::CONFIG_MAPS, Some(restore::MARK_NAMESPACE)));
@@ -75,7 +77,7 @@ async fn wait_for_restore(gate: &StateGate, until: Timestamp) {
             deadline = Instant::now();
             gate.state_guard.set_held_until(Some(clock.now())).await;
         }
-        let is_over = Instant::now() >= deadline || gate.unclaimed_pods().await.is_some_and(|uids| uids.is_empty());
+        let is_over = Instant::now() >= deadline || gate.has_pods_to_keep(is_same_boot).await == Some(false);
         if is_over && objects.get(&restore::mark_key()).is_none() {
             return;
         }

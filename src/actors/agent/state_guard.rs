@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node::ANSWERS_WITHIN;
-use super::orphans::{self, OrphanServices};
+use super::orphans::{self, Inventory, OrphanServices};
 use super::own_pods::OwnPods;
 use mark::{Mark, MarkFile};
 use shoal_fault::fault;
@@ -199,13 +199,29 @@ impl StateGate {
         Some(uids)
     }
 
+    /// Whether an agent has been confirmed since the machine booted.
+    pub(super) fn is_same_boot(&self) -> bool {
+        self.state_guard.was_confirmed_in(&self.own_pods.node.machine.boot_id)
+    }
+
+    /// Whether an unclaimed pod is worth a restore hold; `None` if that is unknown. After a boot it must have a running
+    /// container, because the sandboxes of containerd are records that survive a boot.
+    pub(super) async fn has_pods_to_keep(&self, is_same_boot: bool) -> Option<bool> {
+        let uids = self.unclaimed_pods().await?;
+        if is_same_boot || uids.is_empty() {
+            return Some(!uids.is_empty());
+        }
+        let found = timeout(ANSWERS_WITHIN, Inventory::take(&*self.orphans.runtime)).await.ok()?.ok()?;
+        Some(uids.iter().any(|uid| found.is_running(uid)))
+    }
+
     /// Moves the mark to the present store, and begins the restore hold if that is a new cluster's.
     async fn accept_store(&self) {
         let (before, services) = (*self.state_guard.mark.lock(), &self.orphans.storage);
         let mut mark = Mark { revision: newest_own_revision(&self.own_pods), ..before.unwrap_or_default() };
         let is_founding = services.quorum.is_sole_voter() && services.objects.get(&node_key(&self.own_pods)).is_none();
         // A runtime that does not respond may have containers if the node has run before.
-        if is_founding && self.unclaimed_pods().await.map_or(before.is_some(), |uids| !uids.is_empty()) {
+        if is_founding && self.has_pods_to_keep(self.is_same_boot()).await.unwrap_or(before.is_some()) {
             mark.held_until = Some(services.clock.now() + RESTORE_HOLD);
         }
         self.state_guard.set(mark).await;

@@ -60,7 +60,9 @@ impl Bench {
     }
 
     async fn restart_on(&mut self, api: Arc<FakeApi>, identity: u64, disk: &SimDisk) {
-        self.halt().await;
+        if self.agent.is_some() {
+            self.halt().await;
+        }
         self.parts.state_guard = load_guard(&api, identity, disk.boot());
         self.parts.objects = api.clone();
         self.parts.executor = api.clone();

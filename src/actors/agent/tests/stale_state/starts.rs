@@ -173,3 +173,29 @@ async fn the_hold_ends_when_no_container_is_left() {
     bench.pass(5).await;
     bench.assert_state("new", "running");
 }
+
+#[tokio::test(start_paused = true)]
+async fn sandboxes_without_a_running_container_are_held_only_in_the_same_boot() {
+    for is_held_before_boot in [false, true] {
+        let disk = SimDisk::new(1);
+        let mut bench = Bench::with_database(&disk).await;
+        if is_held_before_boot {
+            bench.found_again(&disk).await;
+            bench.kill_containers();
+            bench.pass(5).await;
+            bench.assert_state("new", "AwaitingRestore");
+        }
+        // The sandboxes survive this boot, as with containerd.
+        bench.halt().await;
+        bench.kill_containers();
+        Arc::make_mut(&mut bench.parts.node).machine.boot_id = "next".to_owned();
+        if is_held_before_boot {
+            bench.restart_on(Arc::clone(&bench.api), 2, &disk).await;
+        } else {
+            bench.found_again(&disk).await;
+        }
+        bench.pass(5).await;
+        bench.assert_state("new", "running");
+        assert_eq!(bench.machine.containers().len(), 1);
+    }
+}
