@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// For this long after its start, a replica asks at the shortest interval: its peers may be starting too.
 const STARTUP: Duration = Duration::from_secs(3);
+/// How long a superseded node waits for its store, which names the pods to stop.
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of addresses that one round dials.
 const MAX_TARGETS: usize = 48;
 
@@ -205,9 +207,14 @@ impl StandingWatch {
 
     async fn go_out(&self, reason: OutReason, reported_by: String) {
         tracing::error!(?reason, reported_by, "this node is out of its cluster");
-        let store = self.store.get().filter(|_| reason == OutReason::Superseded);
-        let released_pods = store.map(|store| released_pods(store, &self.remembered.name)).unwrap_or_default();
-        let record = OutRecord { reason, reported_by, time: self.world.clock.now().rfc3339(), released_pods };
+        let time = self.world.clock.now().rfc3339();
+        let mut record = OutRecord { reason, reported_by, time, released_pods: Vec::new() };
+        if reason == OutReason::Superseded {
+            match wait_for_store(&self.store, &record, &self.data).await {
+                Some(store) => record.released_pods = released_pods(store, &self.remembered.name),
+                None => tracing::error!("the store is not open; pods may run twice until `shoal down --reset`"),
+            }
+        }
         let data = self.data.clone();
         let copy = record.clone();
         // The process repeats the write once the node has stopped.
@@ -243,5 +250,40 @@ impl JoinDoor for StandingWatch {
             has_replica: store.node_of(request.raft_id).is_some(),
         };
         join::encode(&response).unwrap_or_default().into()
+    }
+}
+
+/// Returns `None` after [`STORE_TIMEOUT`]. Saves `record` before a wait, because a store that fails to open ends the process.
+async fn wait_for_store<'a, T>(store: &'a OnceLock<T>, record: &OutRecord, data: &Path) -> Option<&'a T> {
+    if store.get().is_none() {
+        let (record, data) = (record.clone(), data.to_path_buf());
+        let opened = async {
+            let _ = spawn_blocking(move || record.save(&data)).await;
+            while store.get().is_none() {
+                sleep(MIN_PAUSE).await;
+            }
+        };
+        let _ = timeout(STORE_TIMEOUT, opened).await;
+    }
+    store.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn superseded_node_records_the_verdict_and_waits_for_a_slow_store() {
+        let data = tempfile::tempdir().unwrap();
+        let record = OutRecord { reason: OutReason::Superseded, ..OutRecord::default() };
+        let store = OnceLock::<u8>::new();
+        assert_eq!(wait_for_store(&store, &record, data.path()).await, None);
+        assert_eq!(OutRecord::load(data.path()).as_ref(), Some(&record));
+        let open = async {
+            sleep(STORE_TIMEOUT / 2).await;
+            store.set(7).unwrap();
+        };
+        let (found, ()) = tokio::join!(wait_for_store(&store, &record, data.path()), open);
+        assert_eq!(found, Some(&7));
     }
 }
