@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::harness::{Machine, Segment, same, wait_until};
+use super::recover::member_check::stays_member;
 
 /// Certificates live for a minute.
 const MINUTE: [&str; 2] = ["--set", "mesh.certificate_lifetime=1m"];
@@ -43,6 +44,11 @@ fn certificates_renew_themselves_and_a_new_authority_takes_over() {
         b.sees_ready("a", true)?;
         a.sees(&[("a", "alive"), ("b", "alive")])
     });
+    // At its start, a replica asks whether it is still a member.
+    b.kill_9();
+    b.up(&MINUTE);
+    b.wait_ready();
+    stays_member(&[&a, &b]);
     // A token of the new authority lets in a node that has never heard of the old one.
     let token = a.token(&[]);
     let c = Machine::joined(&segment, "c", "hollow", &a, &token);

@@ -70,6 +70,13 @@ fn removed_voters_that_were_cut_off_stop_on_contact() {
     let [a, mut b, mut c] = three_voters(&segment, "embedded");
     b.serve("web");
     let url = format!("http://{}:8080/", b.field("pod/web", ".status.podIP"));
+    let pool = format!("{}-{}", segment.address(240), segment.address(249));
+    succeeds(&a, &["config", "set", "network.load_balancer_pools", &pool]);
+    a.kubectl(&["expose", "pod", "web", "--port=8080", "--type=LoadBalancer"]);
+    let balancer = wait_until("the Service has an address of the pool", PATIENCE, || {
+        let ip = b.try_kubectl(&["get", "service/web", "-o=jsonpath={.status.loadBalancer.ingress[0].ip}"])?;
+        same((240..=249).any(|host| segment.address(host).to_string() == ip), true).map(|()| ip)
+    });
     recover_cut_off(&a, [&b, &c]);
     for machine in [&mut b, &mut c] {
         succeeds(&a, &["leave", &machine.name, "--force"]);
@@ -81,14 +88,16 @@ fn removed_voters_that_were_cut_off_stop_on_contact() {
     c.up(&[]);
     let address = segment.address(200).to_string();
     succeeds(&b, &["config", "set", "api.address", &address]);
-    let is_held = || [&b, &c].iter().any(|machine| machine.run("ip", &["address"]).unwrap().contains(&address));
-    wait_until("the old side holds the address", PATIENCE, || same(is_held(), true));
+    let is_held = |ip: &str| [&b, &c].iter().any(|machine| machine.run("ip", &["address"]).unwrap().contains(ip));
+    let held = || [is_held(&address), is_held(&balancer)];
+    wait_until("the old side holds both addresses", PATIENCE, || same(held(), [true; 2]));
     b.curl(&[&url]).unwrap();
 
     [&a, &b, &c].into_iter().for_each(Machine::heal);
     wait_out(&b, "was removed");
     wait_out(&c, "was removed");
-    assert!(!is_held() && b.edge_pid().is_none());
+    assert_eq!(held(), [false; 2]);
+    assert!(b.edge_pid().is_none());
     assert!(b.whole_log().contains("stopping 1 pod"));
     assert_eq!(a.nodes().unwrap(), ["a"]);
 }
