@@ -30,6 +30,10 @@ pub async fn leave(site: &mut OperatedCluster, subject: NodeChoice) -> Result<()
     let host = site.resolve(subject).await?;
     site.removed.push(host.clone());
     run(site, &["leave", &host.plot.name]).await?;
+    // With the old release in the cluster, the node need not learn of its removal.
+    if site.old.is_empty() {
+        observe::census(site, &site.hosts).await?;
+    }
     observe::services(site).await
 }
 
