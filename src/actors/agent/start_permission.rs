@@ -31,7 +31,7 @@ pub(super) async fn run(gate: StateGate, agent: ActorRef<Message>) {
     // Read before `confirm` records the present boot.
     let is_same_boot = gate.is_same_boot();
     tokio::join!(confirm(&gate, &agent), hold_for_restore(&gate, &agent, is_same_boot));
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 async fn confirm(gate: &StateGate, agent: &ActorRef<Message>) {

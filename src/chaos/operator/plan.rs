@@ -170,7 +170,7 @@ mod tests {
                 match step {
                     OperatorStep::PowerOff(_) | OperatorStep::LoseQuorum(_) => (is_off, is_lost) = (true, true),
                     OperatorStep::Cut(_) | OperatorStep::HangDisk(_) | OperatorStep::HangDiskAndCut(_) => {
-                        is_lost = true
+                        is_lost = true;
                     }
                     OperatorStep::Leave(_) | OperatorStep::ForceLeave => is_removed = true,
                     OperatorStep::Recover | OperatorStep::OutOfService => assert!(is_off, "seed {seed}"),
