@@ -1,6 +1,7 @@
 //! One join: who asks, with which token, under which name; then a number in the log, addresses for pods, a certificate.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::{AuthorityService, rotation};
 use crate::cluster::cluster_config::Entries;
@@ -23,6 +24,9 @@ use shoal_plan::cluster::roles;
 use shoal_plan::net::cidr::next_pod_cidr;
 use shoal_plan::net::ranges::{ClusterRanges, Occupied};
 use shoal_store::{ReplicaRole, WORKER, level};
+
+/// How long gossip may still list a removed node as alive. A join under its name is retried meanwhile.
+const REMOVAL_SPREADS_WITHIN: Duration = Duration::from_secs(30);
 
 impl AuthorityService {
     /// Lets a node in, or says why not. A use of the token counts once everything about the request is sound.
@@ -133,13 +137,18 @@ impl AuthorityService {
     /// What is known under the name. It is its node's alone, also while that is dead, until somebody removes it; only one that
     /// missed the answer to its join asks for the same again.
     fn known(&self, name: &NodeId, key: Fingerprint) -> Result<Option<Registered>, JoinRefusal> {
+        let known = joining::registered(&self.cache.snapshot(), &name.0);
+        let is_recent = |at: Timestamp| self.world.clock.now().since(at) < REMOVAL_SPREADS_WITHIN;
+        let was_just_removed = self.live.revocations().iter().any(|(node, at)| node == name && is_recent(at));
         let view = self.view.borrow();
         let lives = view.members.get(name).is_some_and(|member| matches!(member.life, Life::Alive | Life::Suspect));
+        if lives && known.is_none() && was_just_removed {
+            return Err(JoinRefusal::Busy);
+        }
         if lives || *name == view.me {
             return Err(JoinRefusal::NameTaken(name.clone()));
         }
         drop(view);
-        let known = joining::registered(&self.cache.snapshot(), &name.0);
         if known.as_ref().is_some_and(|known| known.key.is_none_or(|(known, _)| known != key)) {
             return Err(JoinRefusal::NameTaken(name.clone()));
         }
