@@ -1,0 +1,116 @@
+//! Saves a node's volumes to a repository.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{COPIES, JobResult, VolumeWorker, decode, repository, unless_cancelled};
+use shoal_archive::{JobLink, JobVolume, PendingSnapshot, SavedContent, VolumeCapture, VolumeRepository};
+use shoal_model::Timestamp;
+use shoal_runtime::volume::{LocalVolumes, NodeVolume};
+use shoal_transfer::{TreeDigest, quiet_stamp};
+use shoal_world::task::spawn_blocking;
+
+/// Holes and further names of a file take no space but must be read. A volume may have this many bytes of them, or
+/// [`EXCESS_FACTOR`] times its size.
+const MIN_EXCESS_BYTES: u64 = 256 << 30;
+const EXCESS_FACTOR: u64 = 4;
+/// A copy fails if a pod starts or stops during it.
+const COPY_ATTEMPTS: usize = 3;
+
+/// A volume of a job that is saved.
+struct SavedSource {
+    volume: NodeVolume,
+    path: PathBuf,
+    repository: Arc<VolumeRepository>,
+}
+
+impl VolumeWorker {
+    pub(super) async fn save(
+        &self,
+        backup_id: &str,
+        volumes: &[JobVolume],
+        link: &JobLink,
+    ) -> JobResult<Vec<SavedContent>> {
+        let mut sources = Vec::new();
+        let mut is_cached_above = false;
+        for job_volume in volumes {
+            let volume = decode(job_volume)?;
+            let path = self.local.path(&volume)?;
+            if !path.try_exists()? {
+                return Err(format!("{} does not exist", path.display()).into());
+            }
+            // The image lacks recent writes until its file system or its loop device is flushed, as a copy does.
+            is_cached_above |= LocalVolumes::is_image(&volume) && !self.local.users(&volume).await?.is_empty();
+            sources.push(SavedSource { volume, path, repository: Arc::new(repository(job_volume, link)?) });
+        }
+        let in_place = if is_cached_above { None } else { self.save_in_place(backup_id, &sources, link).await };
+        let snapshots = match in_place {
+            Some(snapshots) => snapshots,
+            None => self.save_copies(backup_id, &sources, link).await?,
+        };
+        let commit = move || snapshots.into_iter().map(PendingSnapshot::commit).collect::<Result<Vec<_>, _>>();
+        Ok(spawn_blocking(commit).await??)
+    }
+
+    /// Saves idle volumes without a copy. `None` if any of them is written to, which can also cause an error here.
+    async fn save_in_place(
+        &self,
+        backup_id: &str,
+        sources: &[SavedSource],
+        link: &JobLink,
+    ) -> Option<Vec<PendingSnapshot>> {
+        let began = self.clock.now();
+        let before = stamps(sources).await?;
+        let mut snapshots = Vec::new();
+        for source in sources {
+            let capture = source.capture(source.path.clone(), began, link);
+            snapshots.push(source.save(backup_id, capture).await.ok()?);
+        }
+        (stamps(sources).await? == before).then_some(snapshots)
+    }
+
+    async fn save_copies(
+        &self,
+        backup_id: &str,
+        sources: &[SavedSource],
+        link: &JobLink,
+    ) -> JobResult<Vec<PendingSnapshot>> {
+        self.remove(&self.local.area_path(COPIES)).await;
+        let area = self.local.area(COPIES)?;
+        let copy_of = |source: &SavedSource| area.join(source.path.file_name().unwrap_or_default());
+        let copies: Vec<_> = sources.iter().map(|source| (source.volume.clone(), copy_of(source))).collect();
+        let began = self.clock.now();
+        for remaining in (0..COPY_ATTEMPTS).rev() {
+            match unless_cancelled(link, self.local.copy_consistently(copies.clone())).await? {
+                Ok(_) => break,
+                Err(shoal_runtime::Error::Busy(_)) if remaining > 0 => {}
+                Err(error) => return Err(format!("failed to copy the volume, which is in use: {error}").into()),
+            }
+        }
+        let mut snapshots = Vec::new();
+        for source in sources {
+            let capture = source.capture(copy_of(source), began, link);
+            snapshots.push(source.save(backup_id, capture).await?);
+        }
+        Ok(snapshots)
+    }
+}
+
+impl SavedSource {
+    fn capture(&self, path: PathBuf, began: Timestamp, link: &JobLink) -> VolumeCapture {
+        let max_excess_bytes = self.volume.size_bytes.saturating_mul(EXCESS_FACTOR).max(MIN_EXCESS_BYTES);
+        VolumeCapture { is_copy: path != self.path, path, began, max_excess_bytes, meter: link.meter() }
+    }
+
+    async fn save(&self, backup_id: &str, capture: VolumeCapture) -> JobResult<PendingSnapshot> {
+        let repository = self.repository.clone();
+        let backup_id = backup_id.to_owned();
+        Ok(spawn_blocking(move || repository.save(&backup_id, capture)).await??)
+    }
+}
+
+/// `None` unless all volumes are idle.
+async fn stamps(sources: &[SavedSource]) -> Option<Vec<TreeDigest>> {
+    let paths: Vec<_> = sources.iter().map(|source| source.path.clone()).collect();
+    spawn_blocking(move || paths.iter().map(|path| quiet_stamp(path).ok()?).collect::<Option<Vec<_>>>()).await.ok()?
+}
