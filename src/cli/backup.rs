@@ -3,7 +3,7 @@
 //! `restore` has the second command and `report` its output; `list` is `shoal backup list`; `progress` serves both.
 //! `repository` has the commands for backups with volume data, `volumes` restores that data, and `access` connects them.
 
-mod access;
+pub(crate) mod access;
 mod list;
 mod progress;
 mod report;
@@ -67,7 +67,7 @@ fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
     if flags.output.is_some() {
         std::println!("{}", serde_json::to_string_pretty(&json!({ "backups": 1, "problems": [] }))?);
     } else {
-        println!("the backup is intact: {objects} objects as of revision {}, made {}", head.revision, head.time);
+        println!("the backup is intact: {objects} objects as of revision {}, made {}; no volume data", head.revision, head.time);
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -88,7 +88,7 @@ fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
             return list::run(&session, flags).await;
         }
         let keys = keys_to_write(&session, flags).await?;
-        eprintln!("backing up the cluster at {}", session.url());
+        eprintln!("backing up the objects of the cluster at {}", session.url());
         let (head, objects) = fetch(&session, &flags.file, &keys).await?;
         let path = flags.file.display().to_string();
         if flags.output.is_some() {
@@ -97,6 +97,7 @@ fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         } else {
             println!("{objects} objects as of revision {} are in {path}", head.revision);
         }
+        eprintln!("note: a backup file holds no volume data; `shoal backup --volumes` also saves local volumes");
         let mark = format!("/api/v1/namespaces/{MARK_NAMESPACE}/configmaps/{MARK_NAME}");
         if session.get(&mark, JSON).await.is_ok() {
             eprintln!("warning: a restore is in progress, so the backup may hold a partly restored cluster");

@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const KEY_VARIABLES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
 /// Reaches the nodes through the API, and shows their progress.
-pub(super) struct ApiHosts<'a> {
+pub(crate) struct ApiHosts<'a> {
     session: &'a Session,
     /// With the bytes that were processed so far.
     progress: Mutex<(PhaseProgress, u64)>,
@@ -39,7 +39,7 @@ pub(super) fn is_bucket(path: &Path) -> bool {
 }
 
 /// Parses a repository's location and reads its secrets.
-pub(super) fn read_repository_flags(
+pub(crate) fn read_repository_flags(
     location: &Path,
     passphrase_file: Option<&Path>,
     s3: &S3Flags,
@@ -69,7 +69,7 @@ pub(super) fn read_repository_flags(
 }
 
 impl<'a> ApiHosts<'a> {
-    pub(super) fn new(session: &'a Session) -> Self {
+    pub(crate) fn new(session: &'a Session) -> Self {
         Self { session, progress: Mutex::new((PhaseProgress::start(), 0)) }
     }
 
