@@ -29,4 +29,6 @@ pub struct UndoSettings {
     pub max_bytes: u64,
     /// The limit of this node's trash.
     pub max_volume_bytes: u64,
+    /// Whether a purge needs the RBAC verb `purge` besides `delete`.
+    pub require_purge_verb: bool,
 }

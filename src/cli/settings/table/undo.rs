@@ -36,4 +36,11 @@ pub(super) const SETTINGS: &[Setting] = &[
         |s, v| parse::size(v).map(|bytes| s.node.undo.max_volume_bytes = bytes),
     )
     .live(),
+    one(
+        "undo.require_purge_verb",
+        "true or false",
+        "If true, `shoal undo --purge` needs the RBAC verb `purge` on the object, in addition to `delete`.",
+        |s, v| parse::truth(v).map(|is_required| s.node.undo.require_purge_verb = is_required),
+    )
+    .live(),
 ];
