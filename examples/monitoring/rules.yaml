@@ -102,6 +102,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The last scheduled backup failed. `shoal status` shows the cause.
+      - alert: ShoalVolumesWithoutBackup
+        expr: max(shoal_volume_backup_overdue_volumes) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} local volumes have no backup, or only an old one. `shoal status` names them."
       # A node renews its certificates when a third of their validity is left.
       - alert: ShoalCertificateNotRenewed
         expr: shoal:certificate_validity:ratio{certificate!="ca"} < 0.2

@@ -46,4 +46,5 @@ pub mod senders;
 mod status;
 pub mod store_key;
 pub mod trust_sync;
+pub mod volume_coverage;
 pub mod volume_jobs;

@@ -67,7 +67,10 @@ fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
     if flags.output.is_some() {
         std::println!("{}", serde_json::to_string_pretty(&json!({ "backups": 1, "problems": [] }))?);
     } else {
-        println!("the backup is intact: {objects} objects as of revision {}, made {}; no volume data", head.revision, head.time);
+        println!(
+            "the backup is intact: {objects} objects as of revision {}, made {}; no volume data",
+            head.revision, head.time
+        );
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,7 +1,10 @@
 //! `shoal volume`: lists local volumes, and requests and follows their moves. The volume controller carries a move
 //! out, so it goes on if the command ends.
 
+pub(crate) mod backup_record;
+mod copies;
 mod evacuate;
+mod listing;
 mod progress;
 
 use std::process::ExitCode;
@@ -11,6 +14,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use self::copies::CopyFilter;
 pub use self::evacuate::{cancel_evacuation, evacuate};
 use self::progress::{API_TIMEOUT, CLEANUP_TIMEOUT, MoveDisplay, label};
 use crate::arguments::VolumeFlags;
@@ -32,18 +36,48 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a request is repeated if the volume has changed since it was read.
 const MAX_CONFLICTS: u32 = 10;
 
+/// `CLAIM`, `pvc/CLAIM` or `pv/NAME`.
+enum VolumeArgument<'a> {
+    Claim(&'a str),
+    Volume(&'a str),
+}
+
 /// Runs the command.
 pub fn run(flags: &VolumeFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
         match &flags.command {
             VolumeCommand::List(flags) => list_volumes(&session, flags).await,
+            VolumeCommand::Copies(wanted) => {
+                let filter = match wanted.claim.as_deref().map(VolumeArgument::parse).transpose()? {
+                    Some(VolumeArgument::Claim(name)) => CopyFilter::Claim(format!("{}/{name}", session.namespace)),
+                    Some(VolumeArgument::Volume(name)) => CopyFilter::Volume(name.to_owned()),
+                    None if wanted.all_namespaces => CopyFilter::All,
+                    None => flags.client.namespace.clone().map_or(CopyFilter::All, CopyFilter::Namespace),
+                };
+                copies::run(&session, wanted, &filter).await
+            }
+            VolumeCommand::Recover(flags) => {
+                let name = volume_name(&session, &flags.claim).await?;
+                copies::recover(&session, &session.get(&volume_path(&name), JSON).await?, flags).await
+            }
             VolumeCommand::Move(flags) => move_volume(&session, flags).await,
             VolumeCommand::Cancel { claim } => cancel(&session, claim).await,
             VolumeCommand::EnableSnapshots => crate::volume_snapshots::enable(&session).await,
         }
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+impl<'a> VolumeArgument<'a> {
+    fn parse(argument: &'a str) -> Result<Self, Failure> {
+        match argument.split_once('/') {
+            Some(("pv" | "persistentvolume", name)) if !name.is_empty() => Ok(Self::Volume(name)),
+            Some(("pvc" | "persistentvolumeclaim", name)) if !name.is_empty() => Ok(Self::Claim(name)),
+            None if !argument.is_empty() => Ok(Self::Claim(argument)),
+            _ => Err(Failure::usage(format!("{argument:?} is not CLAIM or pv/NAME; select a namespace with -n"))),
+        }
+    }
 }
 
 async fn list_volumes(session: &Session, flags: &VolumeListFlags) -> Result<(), Failure> {
@@ -181,18 +215,16 @@ async fn follow(session: &Session, name: &str) -> Result<LocalVolumeStatus, Fail
 
 /// The PersistentVolume that `CLAIM`, `pvc/CLAIM` or `pv/NAME` refers to.
 async fn volume_name(session: &Session, argument: &str) -> Result<String, Failure> {
-    let claim = match argument.split_once('/') {
-        Some(("pv" | "persistentvolume", name)) if !name.is_empty() => return Ok(name.to_owned()),
-        Some(("pvc" | "persistentvolumeclaim", name)) if !name.is_empty() => name,
-        None if !argument.is_empty() => argument,
-        _ => return Err(Failure::usage(format!("{argument:?} is not CLAIM or pv/NAME; select a namespace with -n"))),
+    let claim = match VolumeArgument::parse(argument)? {
+        VolumeArgument::Volume(name) => return Ok(name.to_owned()),
+        VolumeArgument::Claim(name) => name,
     };
     let namespace = &session.namespace;
     let path = format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", escape(namespace), escape(claim));
     let missing = || Failure::new(format!("there is no PersistentVolumeClaim {claim:?} in namespace {namespace:?}"));
     let found = session.find(&path).await?.ok_or_else(missing)?;
     if text(&found, "/status/phase") != "Bound" {
-        return Err(Failure::new(format!("PersistentVolumeClaim {claim:?} is not bound, so it has no data to move")));
+        return Err(Failure::new(format!("PersistentVolumeClaim {claim:?} is not bound, so it has no data")));
     }
     Ok(text(&found, "/spec/volumeName").to_owned())
 }

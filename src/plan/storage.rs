@@ -3,6 +3,7 @@
 //! `local` is the provisioner in the box; `node_volume` is what drivers are told; `expansion` a node's part in growth.
 
 pub mod attachment;
+pub mod coverage;
 pub mod csi_driver;
 pub mod csi_node;
 pub mod data_source;

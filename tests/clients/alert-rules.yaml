@@ -86,6 +86,25 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
 
+  - name: volumes without a backup fire once, although backups of objects succeed
+    interval: 1m
+    input_series:
+      - {series: shoal_backup_interval_seconds, values: 3600x30}
+      - {series: shoal_backup_last_success_timestamp_seconds, values: 1x30}
+      - {series: 'shoal_volume_backup_overdue_volumes{instance="a"}', values: 2x30}
+      - {series: 'shoal_volume_backup_overdue_volumes{instance="b"}', values: 2x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - {expr: *firing, eval_time: 30m, exp_samples: [{labels: '{alertname="ShoalVolumesWithoutBackup"}', value: 1}]}
+
+  - name: a new volume that waits for the schedule fires nothing
+    interval: 1m
+    input_series:
+      - {series: shoal_volume_backup_missing_volumes, values: 1x30}
+      - {series: shoal_volume_backup_overdue_volumes, values: 0x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
   - name: every other alert fires, and once for a voter with two targets
     interval: 1m
     input_series:

@@ -64,7 +64,14 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     let file = |machine: &Machine, name: &str| machine.data.join("volumes").join(&volume).join(name);
     wait_for_starts(file(&b, "starts"), 1);
     fs::write(file(&b, "table"), "backed up").expect("a file");
+    wait_for_coverage(&a, "default/data-db-0: no backup is recorded", 1);
+    a.kubectl(&["annotate", "pvc", "data-db-0", "shoal.dev/backup=false"]);
+    wait_for_coverage(&a, "1 excluded from backups", 0);
+    a.kubectl(&["annotate", "pvc", "data-db-0", "shoal.dev/backup-"]);
     schedule_a_backup(&a, &repository, &file(&b, "log"));
+    wait_for_coverage(&a, "1 with a recent backup", 0);
+    assert_eq!(copies(&a, "live").len(), 1);
+    assert_eq!(copies(&a, "backup").len(), 1);
 
     b.kill_9();
     wait_until("b is down", PATIENCE, || a.sees_ready("b", false));
@@ -72,6 +79,8 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     assert!(failure.contains("(default/data-db-0) is missing from the backup: node b"), "{failure}");
     let complete: Vec<_> = repository.backups(&a).iter().map(|backup| backup.get("complete").cloned()).collect();
     assert_eq!(complete, [Some(true.into()), Some(false.into())]);
+    let listed = a.shoal(&["volume", "copies", "-o=json"]);
+    assert!(listed.contains(r#""b": "#) && !listed.contains(r#""a": "#), "only b is unreachable: {listed}");
     a.kill_9();
     repository.run(&a, &["backup", "verify"], &[]).expect("the backups are verified without a cluster");
 
@@ -112,6 +121,26 @@ fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Reposi
     wait_until("the pod is gone", PATIENCE, || same(node.kubectl(&["get", "pods", "-o=name"]).trim(), ""));
     repository.run(node, &["restore"], &["--overwrite-volumes=data-db-0", "-n=default"]).expect("an overwrite");
     assert_eq!(content(), "backed up");
+    let replaced = copies(node, "trash").pop().expect("the replaced data");
+    node.shoal(&["volume", "recover", "data-db-0", "--copy", &replaced]);
+    assert_eq!(content(), "newer");
+}
+
+/// The names of the database's copies of one kind.
+fn copies(node: &Machine, kind: &str) -> Vec<String> {
+    let listed: Value = serde_json::from_str(&node.shoal(&["volume", "copies", "data-db-0", "-o=json"])).expect("JSON");
+    let items = listed.get("items").and_then(Value::as_array).expect("items");
+    let of_kind = items.iter().filter(|copy| copy.get("kind").is_some_and(|found| found == kind));
+    of_kind.filter_map(|copy| copy.get("name")?.as_str().map(str::to_owned)).collect()
+}
+
+fn wait_for_coverage(voter: &Machine, line: &str, overdue: usize) {
+    wait_until(line, PATIENCE, || {
+        let status = voter.try_shoal(&["status"])?;
+        if status.contains(line) { Ok(()) } else { Err(status) }
+    });
+    let metrics = voter.kubectl(&["get", "--raw", "/metrics"]);
+    assert!(metrics.contains(&format!("shoal_volume_backup_overdue_volumes {overdue}")), "{metrics}");
 }
 
 /// The pod appends a line at each start, so a start on an empty volume would show.

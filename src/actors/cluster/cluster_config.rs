@@ -72,6 +72,12 @@ impl ClusterConfig {
         Self { registry: self.registry.clone(), lease: Some(lease) }
     }
 
+    /// The UID of the namespace `kube-system`, which identifies the cluster in a backup repository.
+    pub fn cluster_uid(&self) -> String {
+        let record = self.registry.store().get(&ObjectKey::new(id::NAMESPACES, "", NAMESPACE));
+        record.map(|record| record.object().uid().to_owned()).unwrap_or_default()
+    }
+
     /// Waits until reads see everything that was acknowledged before.
     ///
     /// # Errors

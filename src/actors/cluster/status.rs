@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::link_survey::only_links;
 use super::members::Members;
-use super::{admission_status, backups, host_addresses, manifests};
+use super::{admission_status, backups, host_addresses, manifests, volume_coverage};
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
@@ -65,6 +65,7 @@ impl Members {
         let certificates = crate::acme::inventory::status(store, &snapshot, self.world.clock.now()).await;
         let restore = RestoreScope::in_progress(&snapshot);
         let events = store.side_stats().into_iter().find(|side| side.resource == id::EVENTS);
+        let coverage = quorum.worker.is_none().then(|| volume_coverage::evaluate(store, self.world.clock.now()));
         let report = StatusReport {
             contact,
             detached,
@@ -73,6 +74,7 @@ impl Members {
             restoring: restore.is_some(),
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
             backups: backups::status(store, self.world.clock.now()),
+            volume_backups: coverage.flatten().filter(|coverage| coverage.total > 0),
             manifests: manifests::status(store),
             certificates,
             api: self.settings.current().api_url_for_others(),

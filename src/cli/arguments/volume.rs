@@ -1,6 +1,10 @@
 //! Flags of `shoal volume`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
+
+use super::backup::S3Flags;
 
 /// What to do with local volumes.
 #[derive(Debug, Subcommand)]
@@ -9,6 +13,12 @@ pub enum VolumeCommand {
     #[command(visible_alias = "ls")]
     #[command(after_help = "Examples:\n  shoal volume list -A\n  shoal volume list -A --node node1 -o json")]
     List(VolumeListFlags),
+    /// List the copies of local volumes: live, staged, snapshot, trash and backup
+    #[command(after_help = "Examples:\n  shoal volume copies\n  shoal volume copies data-postgres-0 -n shop")]
+    Copies(VolumeCopiesFlags),
+    /// Replace a volume's data with a copy from the trash; the current data goes to the trash
+    #[command(after_help = "Examples:\n  shoal volume recover data-postgres-0 -n shop --copy 1798761600000000")]
+    Recover(VolumeRecoverFlags),
     /// Move a volume to another node; its pods stop only for the last changes
     #[command(after_help = "Examples:\n  shoal volume move data-postgres-0 node2 -n shop")]
     Move(VolumeMoveFlags),
@@ -35,6 +45,41 @@ pub struct VolumeListFlags {
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
     pub output: Option<String>,
+}
+
+/// Flags of `shoal volume copies`.
+#[derive(Debug, Args)]
+pub struct VolumeCopiesFlags {
+    /// PersistentVolumeClaim, which may be deleted, or pv/NAME [default: all data, or that of --namespace]
+    pub claim: Option<String>,
+    /// List the copies of all namespaces even if --namespace is given
+    #[arg(short = 'A', long, conflicts_with = "claim")]
+    pub all_namespaces: bool,
+    /// Read this repository's backups from the repository instead of the cluster's index
+    #[arg(long, value_name = "REPOSITORY", requires = "passphrase_file")]
+    pub repository: Option<PathBuf>,
+    /// File whose first line is the repository's passphrase
+    #[arg(long, value_name = "FILE", requires = "repository")]
+    pub passphrase_file: Option<PathBuf>,
+    /// How to reach a bucket
+    #[command(flatten)]
+    pub s3: S3Flags,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
+    pub output: Option<String>,
+}
+
+/// Flags of `shoal volume recover`.
+#[derive(Debug, Args)]
+pub struct VolumeRecoverFlags {
+    /// PersistentVolumeClaim, or pv/NAME
+    pub claim: String,
+    /// The copy in the trash, as `shoal volume copies` names it
+    #[arg(long, value_name = "ID")]
+    pub copy: i64,
+    /// Proceed even if the trash cannot hold the current data, which is then lost
+    #[arg(long)]
+    pub accept_data_loss: bool,
 }
 
 /// Flags of `shoal volume move`.

@@ -1,17 +1,23 @@
-//! The lines of `shoal status` about scheduled backups, the manifests directories and TLS certificates.
+//! The lines of `shoal status` about backups, the manifests directories and TLS certificates.
 
 use shoal_kube::print::human_duration;
 use shoal_plan::cluster::backups::BackupStatus;
 use shoal_plan::cluster::manifests::ManifestStatus;
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::cluster::status::certificates::CertificateStatus;
+use shoal_plan::storage::coverage::BackupCoverage;
+
+/// The most volumes that the text output names.
+const MAX_VOLUME_LINES: usize = 5;
 
 /// Prints the lines, if the cluster uses these features.
 pub fn print(report: &StatusReport) {
     let backups = report.backups.as_ref().map(backup_lines).unwrap_or_default();
+    let volumes = report.volume_backups.as_ref().map(volume_lines).unwrap_or_default();
     let manifests = report.manifests.as_ref().map(manifest_lines).unwrap_or_default();
     let certificates = report.certificates.as_ref().map(CertificateStatus::lines).unwrap_or_default();
-    for (label, lines) in [("Backups", backups), ("Manifests", manifests), ("TLS", certificates)] {
+    for (label, lines) in [("Backups", backups), ("Volumes", volumes), ("Manifests", manifests), ("TLS", certificates)]
+    {
         for (index, line) in lines.iter().enumerate() {
             println!("{:<10}{line}", if index == 0 { label } else { "" });
         }
@@ -26,7 +32,13 @@ fn backup_lines(backups: &BackupStatus) -> Vec<String> {
             format!("every {every} to {}", schedule.directory)
         },
     );
-    let success = backups.last_success.as_ref().map(|file| format!("{} on {}", file.time, file.node));
+    let success = backups.last_success.as_ref().map(|file| {
+        // A backup in a repository is recorded as `LOCATION#ID`.
+        let has_volumes =
+            file.path.rsplit_once('#').is_some_and(|(_, id)| id.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        let scope = if has_volumes { "objects and local volumes" } else { "objects only, no volume data" };
+        format!("{} on {} ({scope})", file.time, file.node)
+    });
     let mut lines = vec![format!("{schedule}; last success: {}", success.as_deref().unwrap_or("never"))];
     lines.extend(
         backups
@@ -34,6 +46,35 @@ fn backup_lines(backups: &BackupStatus) -> Vec<String> {
             .iter()
             .map(|failure| format!("last failure: {} on {}: {}", failure.time, failure.node, failure.message)),
     );
+    lines
+}
+
+fn volume_lines(coverage: &BackupCoverage) -> Vec<String> {
+    let uncovered = coverage.missing.saturating_add(coverage.stale);
+    let max_age = human_duration(i64::try_from(coverage.max_age_seconds).unwrap_or(i64::MAX));
+    let stale = format!("with a backup older than {max_age}");
+    let states = [
+        (coverage.total.saturating_sub(uncovered).saturating_sub(coverage.excluded), "with a recent backup"),
+        (coverage.missing, "with no backup"),
+        (coverage.stale, stale.as_str()),
+        (coverage.excluded, "excluded from backups"),
+    ];
+    let counts: Vec<_> =
+        states.iter().filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}")).collect();
+    let mut lines = vec![counts.join(", ")];
+    for volume in coverage.volumes.iter().take(MAX_VOLUME_LINES) {
+        let name = if volume.claim.is_empty() { &volume.volume } else { &volume.claim };
+        lines.push(match &volume.last_backup {
+            Some(time) => format!("{name}: last backup {time}"),
+            None => format!("{name}: no backup is recorded"),
+        });
+    }
+    if uncovered > MAX_VOLUME_LINES {
+        lines.push(format!("and {} more; see `shoal volume copies`", uncovered - MAX_VOLUME_LINES));
+    }
+    if uncovered > 0 && !coverage.scheduled {
+        lines.push("to save volume data, set backup.repository or run `shoal backup --volumes`".to_owned());
+    }
     lines
 }
 
@@ -47,4 +88,19 @@ fn manifest_lines(manifests: &ManifestStatus) -> Vec<String> {
         format!("{name} differs between the nodes {}; the last one to apply it wins", nodes.join(", "))
     }));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_plan::cluster::backups::BackupRecord;
+
+    #[test]
+    fn status_names_the_scope_of_the_last_backup() {
+        for (path, scope) in [("/disk#1/a.backup", "objects only"), ("/repository#0123abcd", "and local volumes")] {
+            let last_success = Some(BackupRecord { path: path.into(), ..BackupRecord::default() });
+            let lines = backup_lines(&BackupStatus { last_success, ..BackupStatus::default() });
+            assert!(lines[0].contains(scope), "{lines:?}");
+        }
+    }
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::BackupStatus;
 use super::manifests::ManifestStatus;
+use crate::storage::coverage::BackupCoverage;
 pub use verdict::{ClusterHealth, HealthVerdict, verdict};
 
 /// Maximum length of a quoted error or list of rules, in bytes.
@@ -50,6 +51,9 @@ pub struct StatusReport {
     pub restoring_namespace: Option<String>,
     /// Scheduled backups; `None` if there are none, and on a worker.
     pub backups: Option<BackupStatus>,
+    /// The backups of local volumes, which do not affect the verdict. `None` without such volumes, and on a worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_backups: Option<BackupCoverage>,
     /// The manifests directories; `None` if all are empty, and on a worker.
     pub manifests: Option<ManifestStatus>,
     /// The certificates of Ingresses and Gateways; `None` if there are none, and on a worker.

@@ -1,4 +1,4 @@
-// The schedule of backups, their files on all nodes, and a download of a new backup.
+// The schedule of backups, the volumes that lack one, the backup files, and a download of a new backup.
 import type { ConfigMap } from "kubernetes-types/core/v1";
 import { Archive, Download } from "lucide-preact";
 import type { VNode } from "preact";
@@ -7,10 +7,12 @@ import { useList } from "../api/hooks";
 import { send } from "../api/request";
 import { Age, Async, Card, type Column, ConfirmButton, CopyButton, CopyText, Empty, Facts, formatBytes } from "../ui";
 import { formatDuration, formatTime, Notice, Table, type Task } from "../ui";
-import { BACKUP_RECORD, parseBackupFiles } from "./backups";
-import type { BackupFile, BackupStatus, ClusterStatus } from "./status";
+import { BACKUP_RECORD, describeContents, parseBackupFiles } from "./backups";
+import type { BackupCoverage, BackupFile, BackupStatus, ClusterStatus, UncoveredVolume } from "./status";
 
-const SCHEDULE_COMMAND = "shoal config set backup.directory=/var/backups/shoal backup.every=6h backup.keep=28";
+const SECRET_COMMAND =
+  "kubectl -n kube-system create secret generic shoal-backup-repository --from-file=passphrase=passphrase.txt";
+const SCHEDULE_COMMAND = "shoal config set backup.repository=/mnt/backups backup.every=6h backup.keep=28";
 const DOWNLOAD_TIMEOUT_MS = 10 * 60_000;
 /** The browser needs the object URL until it has begun to save the file. */
 const OBJECT_URL_LIFETIME_MS = 60_000;
@@ -28,6 +30,10 @@ const COLUMNS: Column<BackupFile>[] = [
   { header: "Path", wrap: true, wideOnly: true, cell: ({ path }) => <span class="mono">{path}</span> },
   { header: "", align: "right", cell: ({ path }) => <CopyButton text={path} label="Copy the path" /> },
 ];
+const VOLUME_COLUMNS: Column<UncoveredVolume>[] = [
+  { header: "Volume", wrap: true, cell: ({ claim, volume }) => claim || volume },
+  { header: "Last backup", cell: ({ lastBackup }) => (lastBackup ? <Age ago time={lastBackup} /> : "None recorded") },
+];
 
 const download: Task = async ({ onWarning }) => {
   const signal = AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS);
@@ -42,9 +48,11 @@ const download: Task = async ({ onWarning }) => {
 export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
   const { namespace, name, key } = BACKUP_RECORD;
   const record = useList<ConfigMap>(CONFIG_MAPS, { namespace, fieldSelector: `metadata.name=${name}` });
+  const coverage = status.volumeBackups;
+  const needsRepository = coverage ? !coverage.scheduled : !status.backups?.schedule;
   const empty = (
-    <Empty icon={Archive} title="No scheduled backup yet">
-      The files of scheduled backups appear here, from all nodes.
+    <Empty icon={Archive} title="No backup files">
+      The files in <code>backup.directory</code> appear here, from all nodes. They hold no volume data.
     </Empty>
   );
   // The browser cannot encrypt the file, so a cluster with `backup.recipients` gets the command instead.
@@ -71,9 +79,13 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
     <>
       {status.restoring && <Notice health="progressing">A restore is in progress, so scheduled backups wait.</Notice>}
       <Card title="Schedule" actions={action}>
-        <Schedule backups={status.backups} />
+        <div class="stack">
+          <Schedule backups={status.backups} />
+          {needsRepository && <RepositorySetup />}
+        </div>
       </Card>
-      <Card flush title="Files" subtitle={Boolean(status.backups?.files) && RESTORE_HINT}>
+      {coverage && <Coverage coverage={coverage} />}
+      <Card flush title="Files (objects only)" subtitle={Boolean(status.backups?.files) && RESTORE_HINT}>
         <Async value={record}>
           {([found]) => (
             <Table label="Backups" columns={COLUMNS} rows={parseBackupFiles(found?.data?.[key])} empty={empty} />
@@ -84,14 +96,48 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
   );
 }
 
-function Schedule({ backups }: { backups: BackupStatus | null }): VNode {
-  if (!backups?.schedule)
-    return (
+function RepositorySetup(): VNode {
+  return (
+    <>
+      <p>
+        No schedule saves volume data. These commands schedule encrypted backups of objects and local volumes. Use a
+        network mount that all voters have, and keep the passphrase outside the cluster.
+      </p>
+      <CopyText block text={SECRET_COMMAND} label="Copy the command for the passphrase" />
+      <CopyText block text={SCHEDULE_COMMAND} label="Copy the command for the schedule" />
+    </>
+  );
+}
+
+function Coverage({ coverage }: { coverage: BackupCoverage }): VNode {
+  const { total, excluded, missing, stale, maxAgeSeconds, volumes } = coverage;
+  const uncovered = missing + stale;
+  return (
+    <Card title="Local volumes">
       <div class="stack">
-        <p>Scheduled backups are off. This command turns them on:</p>
-        <CopyText block text={SCHEDULE_COMMAND} label="Copy the command" />
+        <Facts
+          inline
+          items={[
+            ["Recent backup", String(total - excluded - uncovered)],
+            ["No backup", String(missing)],
+            [`Backup older than ${formatDuration(maxAgeSeconds * 1000)}`, String(stale)],
+            ["Excluded", String(excluded)],
+          ]}
+        />
+        {uncovered > 0 && (
+          <>
+            <Notice health="degraded">These volumes have no recent backup. Local volumes are not replicated.</Notice>
+            <Table label="Unprotected volumes" columns={VOLUME_COLUMNS} rows={volumes} />
+          </>
+        )}
+        {uncovered > volumes.length && <p class="muted">Only the first {volumes.length} are listed.</p>}
       </div>
-    );
+    </Card>
+  );
+}
+
+function Schedule({ backups }: { backups: BackupStatus | null }): VNode {
+  if (!backups?.schedule) return <p>Scheduled backups are off.</p>;
   const { schedule, lastSuccess, lastFailure, problem } = backups;
   return (
     <div class="stack">
@@ -100,8 +146,9 @@ function Schedule({ backups }: { backups: BackupStatus | null }): VNode {
         inline
         items={[
           ["Interval", formatDuration(schedule.everySeconds * 1000)],
-          ["Directory", <span class="mono">{schedule.directory}</span>],
+          ["Location", <span class="mono">{schedule.directory}</span>],
           ["Last success", lastSuccess ? <Age ago time={lastSuccess.time} /> : "None"],
+          ["Contents", lastSuccess && describeContents(lastSuccess)],
           [
             "Last failure",
             lastFailure && (

@@ -66,6 +66,24 @@ export interface BackupStatus {
   problem: string | null;
 }
 
+export interface UncoveredVolume {
+  /** `NAMESPACE/NAME`, or empty. */
+  claim: string;
+  volume: string;
+  lastBackup: string | null;
+}
+
+/** `BackupCoverage` of src/plan/storage/coverage.rs. */
+export interface BackupCoverage {
+  total: number;
+  excluded: number;
+  missing: number;
+  stale: number;
+  maxAgeSeconds: number;
+  scheduled: boolean;
+  volumes: UncoveredVolume[];
+}
+
 /** `StatusReport` of src/plan/cluster/status.rs. */
 export interface ClusterStatus {
   /** `reasons` has one sentence for each problem, the most severe first. */
@@ -91,6 +109,8 @@ export interface ClusterStatus {
   /** By phase. */
   pods: Partial<Record<string, number>>;
   backups: BackupStatus | null;
+  /** Absent if the cluster has no local volumes. */
+  volumeBackups?: BackupCoverage;
   /** The public keys that backups are encrypted for. */
   backupRecipients: string[];
   restoring: boolean;

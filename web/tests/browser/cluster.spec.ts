@@ -122,6 +122,7 @@ test("an administrator sees the actors, creates a join token and downloads a bac
   await cluster.shoal(["config", "set", `backup.directory=${directory}`]);
   try {
     await expect(page.getByRole("table", { name: "Backups" })).toContainText(directory);
+    await expect(page.getByText("Objects only, no volume data")).toBeVisible();
   } finally {
     await cluster.shoal(["config", "unset", "backup.directory"]);
   }

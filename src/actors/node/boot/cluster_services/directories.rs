@@ -4,6 +4,7 @@ use super::ClusterServices;
 use crate::cluster::backups::{BackupMetrics, Backups};
 use crate::cluster::manifests::ManifestDirectory;
 use crate::cluster::replica_writes::ReplicaWriter;
+use crate::cluster::volume_coverage::CoverageMetrics;
 use crate::cluster::volume_jobs;
 use crate::node::Core;
 use crate::node::boot::mesh_stack::MeshStack;
@@ -21,6 +22,8 @@ impl ClusterServices<'_> {
         writer.export();
         let metrics = BackupMetrics(core.registry.store().clone());
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(metrics)));
+        let coverage = CoverageMetrics { store: core.registry.store().clone(), clock: self.world.clock.clone() };
+        core.service.metrics.extend(|registry| registry.register_collector(Box::new(coverage)));
         let backups = Backups { writer, live: body.live.clone(), settings: self.settings.live() };
         manifests.into_iter().chain([backups.child()]).collect()
     }

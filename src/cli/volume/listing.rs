@@ -1,0 +1,177 @@
+//! Joins the nodes' inventories and the index of backups with the cluster's objects.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use shoal_actors::cluster::volume_coverage::claim_of;
+use shoal_kube::json::text;
+use shoal_model::{CollectTree as _, SharedSort as _};
+use shoal_plan::cluster::restore::mapping;
+use shoal_plan::storage::coverage::BackupIndex;
+use shoal_plan::storage::moves::ActiveMove;
+use shoal_procedure::copies::{CopyPlace, NodeCopy};
+
+/// All that is known about the data of local volumes.
+#[derive(Default)]
+pub(super) struct CopySources<'a> {
+    /// By node, for the nodes that responded.
+    pub inventories: BTreeMap<String, Vec<NodeCopy>>,
+    pub index: BackupIndex,
+    /// The PersistentVolumes, by name.
+    pub volumes: BTreeMap<&'a str, &'a Value>,
+    /// The VolumeSnapshotContents, by their handle `NODE/ID`.
+    pub contents: BTreeMap<&'a str, &'a Value>,
+}
+
+/// One item of the output. A text that is unknown or does not apply is empty.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ListedCopy {
+    pub kind: &'static str,
+    pub claim: String,
+    pub volume: String,
+    pub node: String,
+    /// A path on the node, or a repository.
+    pub location: String,
+    /// The name of the VolumeSnapshot, or the ID of the backup or the trash entry.
+    pub name: String,
+    pub data_id: String,
+    /// The instant whose data the copy has. For a live copy, the instant from which it started.
+    pub time: Option<String>,
+    /// Whether a restore, an undo or a recovery moved the copy to the trash.
+    pub replaced: bool,
+    /// Whether no object refers to the copy. The trash and backups need no object.
+    pub orphaned: bool,
+}
+
+impl CopySources<'_> {
+    /// All copies by claim and volume: first the live copy, then the newest.
+    pub(super) fn list(&self) -> Vec<ListedCopy> {
+        let mut copies = Vec::new();
+        for (node, inventory) in &self.inventories {
+            copies.extend(inventory.iter().map(|copy| self.describe(node, copy)));
+        }
+        for (location, volumes) in &self.index.repositories {
+            for (name, volume) in volumes {
+                copies.extend(volume.backups.iter().map(|(time, id)| ListedCopy {
+                    kind: "backup",
+                    claim: volume.claim.clone(),
+                    volume: name.clone(),
+                    location: location.clone(),
+                    name: id.clone(),
+                    time: Some(time.rfc3339()),
+                    ..ListedCopy::default()
+                }));
+            }
+        }
+        // Only the trash and backups record a claim. They name it for the other copies after the objects are deleted.
+        let recorded = copies.iter().map(|copy| (copy.volume.clone(), copy.claim.clone()));
+        let current = self.volumes.iter().map(|(name, volume)| ((*name).to_owned(), claim_of(volume)));
+        let claims: BTreeMap<String, String> =
+            recorded.chain(current).filter(|(_, claim)| !claim.is_empty()).collect_tree();
+        for copy in copies.iter_mut().filter(|copy| copy.claim.is_empty()) {
+            copy.claim = claims.get(&copy.volume).cloned().unwrap_or_default();
+        }
+        copies.shared_sort_by(|one, other| one.order().cmp(&other.order()));
+        copies
+    }
+
+    /// Whether the node of a PersistentVolume responded, and lacks its data.
+    pub(super) fn is_missing(&self, volume: &Value) -> bool {
+        let is_live = |copy: &NodeCopy| copy.place == CopyPlace::Live && copy.volume == text(volume, "/metadata/name");
+        let inventory = mapping::node_of(volume).and_then(|node| self.inventories.get(node));
+        mapping::has_data(volume) && inventory.is_some_and(|copies| !copies.iter().any(is_live))
+    }
+
+    fn describe(&self, node: &str, copy: &NodeCopy) -> ListedCopy {
+        let content = self.contents.get(format!("{node}/{}", copy.id).as_str());
+        let of_content = |pointer: &str, otherwise: &str| {
+            content
+                .map(|content| text(content, pointer))
+                .filter(|found| !found.is_empty())
+                .unwrap_or(otherwise)
+                .to_owned()
+        };
+        let belongs_here = self.volumes.get(copy.volume.as_str()).is_some_and(|volume| {
+            mapping::node_of(volume) == Some(node)
+                || ActiveMove::of_json(volume).is_some_and(|active| active.source == node || active.target == node)
+        });
+        let (kind, orphaned) = match copy.place {
+            CopyPlace::Live => ("live", !belongs_here),
+            CopyPlace::Staged => ("staged", !belongs_here),
+            CopyPlace::Snapshot => ("snapshot", content.is_none()),
+            CopyPlace::Trash | CopyPlace::Replaced => ("trash", false),
+        };
+        ListedCopy {
+            kind,
+            claim: copy.claim.clone(),
+            volume: of_content("/spec/source/volumeHandle", &copy.volume),
+            node: node.to_owned(),
+            location: copy.path.clone(),
+            name: of_content("/spec/volumeSnapshotRef/name", &copy.id),
+            data_id: format!("{}@{}", copy.data.volume, copy.data.created.0),
+            time: (copy.time.0 > 0).then(|| copy.time.rfc3339()),
+            replaced: copy.place == CopyPlace::Replaced,
+            orphaned,
+        }
+    }
+}
+
+impl ListedCopy {
+    fn order(&self) -> (&str, &str, bool, Reverse<Option<&str>>) {
+        (&self.claim, &self.volume, self.kind != "live", Reverse(self.time.as_deref()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use shoal_model::Timestamp;
+    use shoal_plan::storage::coverage::IndexedVolume;
+    use shoal_plan::storage::local::PROVISIONER;
+
+    #[test]
+    fn volume_copies_are_attributed_or_orphaned() {
+        let volume = json!({ "spec": {
+            "claimRef": { "namespace": "shop", "name": "db" },
+            "csi": { "driver": PROVISIONER, "volumeAttributes": { "node": "a" } },
+        } });
+        let content = json!({ "spec": { "source": { "volumeHandle": "bound" } } });
+        let mut sources = CopySources {
+            volumes: [("bound", &volume)].into(),
+            contents: [("a/s1", &content)].into(),
+            ..CopySources::default()
+        };
+        let saved = IndexedVolume { claim: "shop/old".into(), backups: vec![(Timestamp(1), "b1".into())] };
+        sources.index.repositories.insert("/backups".into(), [("deleted".into(), saved)].into());
+        for (node, place, name, id, expected) in [
+            ("a", CopyPlace::Live, "bound", "", ("live", "shop/db", false)),
+            ("b", CopyPlace::Live, "bound", "", ("live", "shop/db", true)),
+            ("a", CopyPlace::Staged, "unknown", "", ("staged", "", true)),
+            ("a", CopyPlace::Snapshot, "", "s1", ("snapshot", "shop/db", false)),
+            ("a", CopyPlace::Snapshot, "bound", "s2", ("snapshot", "shop/db", true)),
+            ("a", CopyPlace::Trash, "deleted", "7", ("trash", "shop/old", false)),
+        ] {
+            let copy = NodeCopy {
+                place,
+                volume: name.into(),
+                id: id.into(),
+                claim: String::new(),
+                data: Default::default(),
+                time: Timestamp(1),
+                bytes: None,
+                path: String::new(),
+            };
+            sources.inventories = [(node.to_owned(), vec![copy])].into();
+            let copies = sources.list();
+            let found = copies.iter().find(|copy| copy.node == node).unwrap();
+            assert_eq!((found.kind, found.claim.as_str(), found.orphaned), expected);
+            assert_eq!(copies.len(), 2);
+        }
+    }
+}
