@@ -20,9 +20,13 @@ use crate::files::{ByteRange, FileStore, read_if_present};
 const LOCKS: &str = "locks";
 const RENEW_INTERVAL: Duration = Duration::from_secs(30);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A holder that could not renew its lock for this long stops writing.
-const VALID_FOR: SignedDuration = SignedDuration::from_mins(5);
-/// Other processes remove a lock of this age. The difference allows for slow requests and for clocks that differ.
+/// A change starts only under a lock that is this fresh, so that its last retry ends within [`VALID_FOR`].
+const FRESH_FOR: SignedDuration = SignedDuration::from_mins(2);
+/// A holder that could not renew its lock for this long has lost it. This outlasts the retries of a request to a bucket.
+const VALID_FOR: SignedDuration = SignedDuration::from_mins(17);
+/// A renewal that waited for the end of an outage has written an old time, and must be repeated.
+const MAX_RENEWALS: usize = 3;
+/// Other processes, also of older releases, remove a lock of this age. The difference allows for clocks that differ.
 const STALE_AFTER: SignedDuration = SignedDuration::from_mins(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +48,8 @@ struct GuardedStore {
     path: String,
     /// By the wall clock, which also advances while the machine is suspended.
     renewed: Mutex<Timestamp>,
+    /// Held while the file changes, so that a slow renewal cannot overwrite a later one or follow the removal.
+    renewing: Mutex<()>,
 }
 
 impl RepositoryLock {
@@ -53,7 +59,8 @@ impl RepositoryLock {
         let path = format!("{LOCKS}/{kind}-{}", Id::random().to_hex().as_str());
         let now = Timestamp::now();
         store.write(&path, now.to_string().into())?;
-        let guarded = Arc::new(GuardedStore { store: store.clone(), path, renewed: Mutex::new(now) });
+        let guarded =
+            Arc::new(GuardedStore { store: store.clone(), path, renewed: Mutex::new(now), renewing: Mutex::default() });
         let (stop, stopped) = mpsc::channel();
         let (finish, finished) = mpsc::channel::<()>();
         let held = guarded.clone();
@@ -92,26 +99,40 @@ impl GuardedStore {
                 tracing::warn!(%error, "failed to renew the lock on the backup repository");
             }
         }
+        let _renewing = self.renewing.lock();
         *self.renewed.lock() = Timestamp::UNIX_EPOCH;
         if let Err(error) = self.store.remove(&self.path) {
             tracing::warn!(%error, "failed to release the lock on the backup repository");
         }
     }
 
-    fn check(&self) -> io::Result<()> {
-        if Timestamp::now().duration_since(*self.renewed.lock()) > VALID_FOR {
+    /// Renews the lock unless it is fresh.
+    fn refresh(&self) -> io::Result<()> {
+        for _ in 0..MAX_RENEWALS {
+            if self.check_age(FRESH_FOR).is_ok() {
+                break;
+            }
+            self.renew()?;
+        }
+        self.check_age(FRESH_FOR)
+    }
+
+    fn check_age(&self, limit: SignedDuration) -> io::Result<()> {
+        if Timestamp::now().duration_since(*self.renewed.lock()) > limit {
             return Err(io::Error::other("the lock on the repository was lost; run the command again"));
         }
         Ok(())
     }
 
     fn renew(&self) -> io::Result<()> {
+        let _renewing = self.renewing.lock();
         if read_if_present(&*self.store, &self.path)?.is_none() {
             *self.renewed.lock() = Timestamp::UNIX_EPOCH;
         }
+        self.check_age(VALID_FOR)?;
         let now = Timestamp::now();
-        self.write(&self.path, now.to_string().into())?;
-        self.check()?;
+        self.store.write(&self.path, now.to_string().into())?;
+        self.check_age(VALID_FOR)?;
         *self.renewed.lock() = now;
         Ok(())
     }
@@ -131,12 +152,12 @@ impl FileStore for GuardedStore {
     }
 
     fn write(&self, path: &str, content: Bytes) -> io::Result<()> {
-        self.check()?;
+        self.refresh()?;
         self.store.write(path, content)
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
-        self.check()?;
+        self.refresh()?;
         self.store.remove(path)
     }
 }
@@ -161,4 +182,26 @@ fn check_conflicts(store: &dyn FileStore, mode: LockMode, own: &str) -> Result<(
         store.remove(&path)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::directory::DirectoryStore;
+    use crate::s3::REQUEST_TIMEOUT;
+
+    #[test]
+    fn lock_survives_an_outage_unless_it_may_have_been_broken() {
+        assert!(FRESH_FOR.unsigned_abs() + REQUEST_TIMEOUT <= VALID_FOR.unsigned_abs());
+        for (minutes, is_removed, may_write) in [(15, false, true), (15, true, false), (18, false, false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let store: Arc<dyn FileStore> = Arc::new(DirectoryStore(dir.path().join("repo")));
+            let lock = RepositoryLock::acquire(&store, LockMode::Exclusive).unwrap();
+            *lock.guarded.renewed.lock() = Timestamp::now() - SignedDuration::from_mins(minutes);
+            if is_removed {
+                store.remove(&lock.guarded.path).unwrap();
+            }
+            assert_eq!(lock.store().write("data/file", "x".into()).is_ok(), may_write, "{minutes} {is_removed}");
+        }
+    }
 }

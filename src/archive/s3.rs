@@ -1,5 +1,9 @@
 //! A repository in an S3 bucket. Requests go only to the given endpoint, with the given keys.
 
+pub(crate) mod retry;
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::time::Duration;
 
@@ -11,10 +15,10 @@ use reqwest::{Certificate, Client, RequestBuilder, StatusCode, Url, header};
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use rusty_s3::{Bucket, Credentials, S3Action as _, UrlStyle};
 use tokio::runtime::Runtime;
-use tokio::time::{sleep, timeout};
 
+use self::retry::{RequestRetry, transport_error};
 use crate::error::{Error, failed};
-use crate::files::{ByteRange, FileStore, MAX_FILE_BYTES};
+use crate::files::{ByteRange, FileStore};
 use shoal_model::Backoff;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,14 +28,14 @@ const BASE_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOWEST_BYTES_PER_SECOND: usize = 100_000;
 /// The size that the timeout assumes for a response of unknown size.
 const ASSUMED_RESPONSE_BYTES: usize = 8 << 20;
-const MAX_ATTEMPTS: usize = 6;
-const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
-/// The limit for all attempts of one request, and the validity of its signature.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_mins(10);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
+/// The limit for all attempts of one request. The times in `lock` depend on it, and a node of an older release waits at
+/// most 20 minutes for a file.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_mins(15);
+/// The last attempt must still be valid on a server whose clock is ahead.
+const SIGNATURE_LIFETIME: Duration = REQUEST_TIMEOUT.saturating_mul(2);
 /// A page has at most 1,000 keys.
 const MAX_PAGES: usize = 100_000;
-/// Maximum length of the server's explanation in an error, in characters.
-const MAX_REASON: usize = 200;
 
 /// The address of a repository in a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,13 +53,9 @@ pub(crate) struct S3Store {
     prefix: String,
     credentials: Credentials,
     client: Client,
+    pub retry: RequestRetry,
     /// `None` only while the store is dropped.
     runtime: Option<Runtime>,
-}
-
-enum AttemptError {
-    Temporary(io::Error),
-    Permanent(io::Error),
 }
 
 impl S3Location {
@@ -71,8 +71,7 @@ impl S3Location {
         if !endpoint.username().is_empty() || endpoint.password().is_some() {
             return Err(invalid("keys belong in the credentials file"));
         }
-        let in_host = endpoint.host_str().and_then(|host| host.strip_prefix("s3.")?.strip_suffix(".amazonaws.com"));
-        let mut region = in_host.unwrap_or("us-east-1").to_owned();
+        let mut region = endpoint.host_str().and_then(region_in_host).unwrap_or("us-east-1").to_owned();
         for (name, value) in endpoint.query_pairs() {
             if name != "region" || !is_plain(&value) {
                 return Err(invalid("the only parameter is region"));
@@ -119,28 +118,26 @@ impl S3Store {
             prefix,
             credentials,
             client: client.build().map_err(transport_error)?,
+            retry: RequestRetry::new(RETRY, REQUEST_TIMEOUT),
             runtime: Some(runtime.worker_threads(1).thread_name("s3").enable_all().build()?),
         })
     }
 
     /// Sends a request until it succeeds. All requests of this store are idempotent.
     fn send(&self, operation: &str, bytes: usize, request: RequestBuilder) -> io::Result<(StatusCode, Bytes)> {
+        self.send_and_decode(operation, bytes, request, |status, body| Ok((status, body)))
+    }
+
+    fn send_and_decode<T>(
+        &self,
+        operation: &str,
+        bytes: usize,
+        request: RequestBuilder,
+        decode: fn(StatusCode, Bytes) -> io::Result<T>,
+    ) -> io::Result<T> {
         let request = request.timeout(BASE_TIMEOUT + Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64));
-        let attempts = async {
-            let mut delay = RETRY.first;
-            let mut remaining = MAX_ATTEMPTS;
-            loop {
-                remaining -= 1;
-                match attempt(request.try_clone().ok_or(io::ErrorKind::InvalidInput)?).await {
-                    Ok(response) => return Ok(response),
-                    Err(AttemptError::Temporary(_)) if remaining > 0 => sleep(delay).await,
-                    Err(AttemptError::Temporary(error) | AttemptError::Permanent(error)) => return Err(error),
-                }
-                delay = RETRY.after(delay);
-            }
-        };
         let runtime = self.runtime.as_ref().ok_or(io::ErrorKind::NotConnected)?;
-        let result = runtime.block_on(async { timeout(REQUEST_TIMEOUT, attempts).await? });
+        let result = runtime.block_on(self.retry.send(request, decode));
         result.map_err(|error| failed(format_args!("{operation} in bucket {}", self.bucket.name()), &error))
     }
 
@@ -153,13 +150,15 @@ impl S3Store {
             if !is_recursive {
                 action.with_delimiter("/");
             }
-            if let Some(token) = token.take() {
+            if let Some(token) = token.clone() {
                 action.with_continuation_token(token);
             }
-            let request = self.client.get(action.sign(REQUEST_TIMEOUT));
-            let (_, body) = self.send(&format!("list {directory}"), 0, request)?;
-            let page = ListObjectsV2::parse_response(&String::from_utf8_lossy(&body));
-            let mut page = page.map_err(|error| io::Error::other(format!("the response is no S3 listing: {error}")))?;
+            let request = self.client.get(action.sign(SIGNATURE_LIFETIME));
+            let mut page =
+                self.send_and_decode(&format!("list {directory}"), 0, request, |_, body| parse_page(&body))?;
+            if token.is_some() && token == page.next_continuation_token {
+                break;
+            }
             token = page.next_continuation_token.take();
             pages.push(page);
             if token.is_none() {
@@ -193,16 +192,19 @@ impl FileStore for S3Store {
 
     fn read(&self, path: &str, range: Option<ByteRange>) -> io::Result<Bytes> {
         let key = self.key(path);
-        let request = self.client.get(self.bucket.get_object(Some(&self.credentials), &key).sign(REQUEST_TIMEOUT));
+        let request = self.client.get(self.bucket.get_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME));
         let operation = format!("read {path}");
         let Some(range) = range else { return Ok(self.send(&operation, ASSUMED_RESPONSE_BYTES, request)?.1) };
         let start = range.offset as usize;
         let end = start + range.length as usize;
         let request = request.header(header::RANGE, format!("bytes={start}-{}", end.saturating_sub(1)));
-        match self.send(&operation, end - start, request)? {
-            (StatusCode::PARTIAL_CONTENT, body) => Ok(body),
+        match self.send(&operation, end - start, request) {
+            Ok((StatusCode::PARTIAL_CONTENT, body)) => Ok(body),
             // A server may ignore the range.
-            (_, body) => Ok(body.slice(start.min(body.len())..end.min(body.len()))),
+            Ok((_, body)) => Ok(body.slice(start.min(body.len())..end.min(body.len()))),
+            // S3 rejects a range that starts beyond the end of the object.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Bytes::new()),
+            Err(error) => Err(error),
         }
     }
 
@@ -212,13 +214,13 @@ impl FileStore for S3Store {
         let checksum = BASE64_STANDARD.encode(Md5::digest(&content));
         let mut action = self.bucket.put_object(Some(&self.credentials), &key);
         action.headers_mut().insert("content-md5", checksum.clone());
-        let request = self.client.put(action.sign(REQUEST_TIMEOUT)).header("content-md5", checksum);
+        let request = self.client.put(action.sign(SIGNATURE_LIFETIME)).header("content-md5", checksum);
         self.send(&format!("write {path}"), content.len(), request.body(content)).map(drop)
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {
         let key = self.key(path);
-        let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(REQUEST_TIMEOUT);
+        let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
         match self.send(&format!("remove {path}"), 0, self.client.delete(url)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
@@ -235,48 +237,21 @@ impl Drop for S3Store {
     }
 }
 
-async fn attempt(request: RequestBuilder) -> Result<(StatusCode, Bytes), AttemptError> {
-    let temporary = |error| AttemptError::Temporary(transport_error(error));
-    let mut response = request.send().await.map_err(temporary)?;
-    let status = response.status();
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(temporary)? {
-        body.extend_from_slice(&chunk);
-        if body.len() as u64 > MAX_FILE_BYTES {
-            return Err(AttemptError::Permanent(io::ErrorKind::FileTooLarge.into()));
-        }
+/// S3 may send invalid XML with the status 200. Pruning would delete data if a cut listing passed as a short one.
+fn parse_page(body: &[u8]) -> io::Result<ListObjectsV2Response> {
+    let invalid = |why: &str| io::Error::other(format!("the response is no S3 listing: {why}"));
+    let text = String::from_utf8_lossy(body);
+    if !text.trim_end().ends_with("ListBucketResult>") {
+        return Err(invalid("it does not end with ListBucketResult"));
     }
-    if status.is_success() {
-        return Ok((status, body.into()));
-    }
-    let body = String::from_utf8_lossy(&body);
-    let code = element(&body, "Code");
-    let is_absent = status == StatusCode::NOT_FOUND && code != "NoSuchBucket";
-    let kind = if is_absent { io::ErrorKind::NotFound } else { io::ErrorKind::Other };
-    let reason = format!("the server returned {status}: {code} {}", element(&body, "Message"));
-    let error = io::Error::new(kind, reason.trim_end_matches([' ', ':']).to_owned());
-    let is_throttled = matches!(status.as_u16(), 408 | 429) || matches!(&*code, "RequestTimeout" | "BadDigest");
-    Err(if status.is_server_error() || is_throttled {
-        AttemptError::Temporary(error)
-    } else {
-        AttemptError::Permanent(error)
-    })
+    ListObjectsV2::parse_response(&text).map_err(|error| invalid(&error.to_string()))
 }
 
-/// The text of an element of an S3 error document. Other elements repeat the signed request.
-fn element(document: &str, name: &str) -> String {
-    let rest = document.split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
-    rest.chars().take_while(|c| *c != '<').filter(|c| !c.is_control()).take(MAX_REASON).collect()
-}
-
-/// The innermost cause, without the URL, which holds the access key ID and a signature.
-fn transport_error(error: reqwest::Error) -> io::Error {
-    let error = error.without_url();
-    let mut cause: &dyn std::error::Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    io::Error::other(cause.to_string())
+/// The region in the name of one of Amazon's regional, dual-stack, FIPS or legacy endpoints.
+fn region_in_host(host: &str) -> Option<&str> {
+    let labels = host.trim_end_matches(".cn").strip_suffix(".amazonaws.com")?.strip_prefix("s3")?;
+    let region = labels.rsplit('.').next()?.trim_start_matches('-');
+    (region.matches('-').count() >= 2).then_some(region)
 }
 
 fn is_plain(text: &str) -> bool {
