@@ -30,6 +30,8 @@ pub struct BackupListing {
     pub unreadable: Vec<String>,
     /// The snapshot and root tree of each backup, by the backup's ID.
     pub(crate) snapshots: Vec<(String, SnapshotId, TreeId)>,
+    /// The snapshots of manifests that pruning has replaced with reduced ones, and not yet deleted.
+    pub(crate) replaced: Vec<SnapshotId>,
 }
 
 pub(crate) struct BackupCatalog {
@@ -55,6 +57,7 @@ impl BackupCatalog {
         let ids: Vec<SnapshotId> = repository.list()?.collect();
         let repository = repository.to_indexed()?;
         let mut listing = BackupListing::default();
+        let mut found: Vec<(BackupManifest, SnapshotId, TreeId)> = Vec::new();
         for id in ids {
             let read = repository.get_file::<SnapshotFile>(&id).map_err(Error::from).and_then(|snapshot| {
                 let manifest = (snapshot.hostname == HOST).then(|| read_file(&repository, snapshot.tree, MANIFEST));
@@ -62,14 +65,21 @@ impl BackupCatalog {
             });
             match read {
                 Ok(None) => {}
-                Ok(Some((manifest, tree))) => {
-                    listing.snapshots.push((manifest.id.clone(), id, tree));
-                    listing.backups.push(manifest);
-                }
+                Ok(Some((manifest, tree))) => found.push((manifest, id, tree)),
                 Err(error) => listing.unreadable.push(format!("failed to read snapshot {id} of {CLUSTER}: {error}")),
             }
         }
-        listing.backups.shared_sort_by(|one, other| one.time.cmp(&other.time));
+        found.shared_sort_by_key(|(manifest, id, _)| {
+            (manifest.time.clone(), manifest.id.clone(), manifest.volumes.len(), *id)
+        });
+        for (manifest, id, tree) in found {
+            if listing.backups.last().is_some_and(|last| last.id == manifest.id) {
+                listing.replaced.push(id);
+            } else {
+                listing.snapshots.push((manifest.id.clone(), id, tree));
+                listing.backups.push(manifest);
+            }
+        }
         Ok(listing)
     }
 

@@ -15,7 +15,7 @@ use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, Saved
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
 use crate::volume::VolumeKey;
-use shoal_model::SharedSort as _;
+use shoal_model::{SharedSort as _, Timestamp};
 use shoal_world::task::spawn_blocking;
 
 /// The number of nodes that transfer data at the same time.
@@ -78,16 +78,23 @@ impl<'a> BackupCoordinator<'a> {
     pub async fn back_up(&self, order: BackupOrder) -> Result<BackupManifest, Error> {
         let id = format!("{:08x}", Id::random().as_u32());
         let mut by_node: BTreeMap<String, Vec<Vec<HostedVolume>>> = BTreeMap::new();
+        let mut manifest = BackupManifest { format: FORMAT, id: id.clone(), ..order.manifest };
         for group in order.groups {
             let Some(first) = group.first() else { continue };
-            by_node.entry(first.node.clone()).or_default().push(group);
+            if group.len() > 1 {
+                manifest.groups.push(group.iter().map(|volume| volume.name.clone()).collect());
+            }
+            if !manifest.volumes.iter().any(|saved| saved.name == first.name) {
+                by_node.entry(first.node.clone()).or_default().push(group);
+            }
         }
         let nodes: Vec<_> = by_node.into_values().map(|groups| self.save_node(&id, groups)).collect();
         let results: Vec<_> = stream::iter(nodes).buffer_unordered(MAX_PARALLEL_NODES).try_collect().await?;
-        let mut manifest = BackupManifest { format: FORMAT, id, ..order.manifest };
         for result in results.into_iter().flatten() {
             match result {
-                VolumeResult::Saved(volume) => manifest.volumes.push(volume),
+                VolumeResult::Saved(volume) => {
+                    manifest.volumes.push(SavedVolume { time: manifest.time.clone(), ..volume })
+                }
                 VolumeResult::Missing(volume) => manifest.missing.push(volume),
                 VolumeResult::Deleted(volume) => manifest.skipped.push(volume),
             }
@@ -95,6 +102,24 @@ impl<'a> BackupCoordinator<'a> {
         manifest.volumes.shared_sort_by(|one, other| (&one.claim, &one.name).cmp(&(&other.claim, &other.name)));
         self.blocking(move |repository, lease| repository.commit(lease, &manifest, order.objects).map(|()| manifest))
             .await
+    }
+
+    /// Like [`Self::back_up`]. If the last backup is partial and began after `since`, the new one takes over its volumes
+    /// and saves only the groups that lack one.
+    pub async fn retry(&self, mut order: BackupOrder, since: Timestamp) -> Result<BackupManifest, Error> {
+        // The lease keeps the listed versions from being pruned.
+        let backups = self.blocking(|repository, _| repository.list()).await?.backups;
+        let manifest = &mut order.manifest;
+        let last = backups.iter().rfind(|last| last.has_origin_of(manifest) && last.time < manifest.time);
+        if let Some(last) = last.filter(|last| !last.is_complete() && Timestamp::parse(last.began()) > Some(since)) {
+            manifest.first_attempt = Some(last.began().to_owned());
+            for group in &order.groups {
+                let saved =
+                    group.iter().map(|volume| last.volumes.iter().find(|saved| saved.name == volume.name).cloned());
+                manifest.volumes.extend(saved.collect::<Option<Vec<_>>>().unwrap_or_default());
+            }
+        }
+        self.back_up(order).await
     }
 
     /// Returns the spare disk space of `node`, and the names of the `volumes` that have data on it.
@@ -112,8 +137,10 @@ impl<'a> BackupCoordinator<'a> {
         volume: &HostedVolume,
         content: &SavedContent,
         overwrite: bool,
+        accept_data_loss: bool,
     ) -> Result<bool, String> {
-        let job = VolumeJob::Restore { volume: self.with_key(volume), content: content.clone(), overwrite };
+        let job =
+            VolumeJob::Restore { volume: self.with_key(volume), content: content.clone(), overwrite, accept_data_loss };
         match self.run(&volume.node, &job).await.map_err(|error| error.to_string())? {
             JobOutcome::Restored => Ok(true),
             JobOutcome::Kept => Ok(false),
@@ -154,20 +181,43 @@ impl<'a> BackupCoordinator<'a> {
         for group in by_node.into_values() {
             match if is_changed { self.save_group(id, &group).await? } else { Err(reason.to_owned()) } {
                 Ok(saved) => results.extend(saved),
-                Err(reason) => {
-                    results.extend(group.iter().map(|volume| VolumeResult::Missing(omitted(volume, &reason))));
-                }
+                Err(_) if group.len() > 1 => results.extend(self.isolate(id, group).await?),
+                Err(reason) => results.extend(missing(&group, &reason)),
             }
         }
         Ok(results)
     }
 
-    /// The inner error is a failure of the node.
+    /// Finds the volumes that make a group fail, and saves the others, still at one instant.
+    async fn isolate(&self, id: &str, group: Vec<HostedVolume>) -> Result<Vec<VolumeResult>, Error> {
+        let mut results = Vec::new();
+        let mut healthy = Vec::new();
+        let mut saved = Vec::new();
+        for volume in group {
+            match self.save_group(id, std::slice::from_ref(&volume)).await? {
+                Ok(alone) => {
+                    saved = alone;
+                    healthy.push(volume);
+                }
+                Err(reason) => results.extend(missing(&[volume], &reason)),
+            }
+        }
+        if healthy.len() > 1 {
+            saved = self.save_group(id, &healthy).await?.unwrap_or_else(|reason| missing(&healthy, &reason));
+        }
+        results.extend(saved);
+        Ok(results)
+    }
+
+    /// The inner error is a failure of the node or of one volume.
     async fn save_group(&self, id: &str, group: &[HostedVolume]) -> Result<Result<Vec<VolumeResult>, String>, Error> {
         let Some(node) = group.first().map(|volume| &volume.node) else { return Ok(Ok(Vec::new())) };
         for volume in group {
             let name = volume.name.clone();
-            self.blocking(move |repository, lease| repository.prepare_volume(lease, &name)).await?;
+            match self.blocking(move |repository, lease| repository.prepare_volume(lease, &name)).await {
+                Err(Error::Damaged(reason) | Error::Invalid(reason)) => return Ok(Err(reason)),
+                result => result?,
+            }
         }
         let volumes = group.iter().map(|volume| self.with_key(volume)).collect();
         let contents = match self.run(node, &VolumeJob::Save { backup_id: id.to_owned(), volumes }).await {
@@ -177,7 +227,7 @@ impl<'a> BackupCoordinator<'a> {
             Err(JobError::Repository(error)) => return Err(error.into()),
         };
         let saved = group.iter().cloned().zip(contents).map(|(HostedVolume { name, claim, node, .. }, content)| {
-            VolumeResult::Saved(SavedVolume { name, claim, node, content })
+            VolumeResult::Saved(SavedVolume { name, claim, node, time: String::new(), content })
         });
         Ok(Ok(saved.collect()))
     }
@@ -206,6 +256,10 @@ const UNEXPECTED: &str = "the node sent an unexpected result";
 
 fn job_volume(volume: &HostedVolume, key: VolumeKey) -> JobVolume {
     JobVolume { name: volume.name.clone(), object: volume.object.clone(), key }
+}
+
+fn missing(volumes: &[HostedVolume], reason: &str) -> Vec<VolumeResult> {
+    volumes.iter().map(|volume| VolumeResult::Missing(omitted(volume, reason))).collect()
 }
 
 fn omitted(volume: &HostedVolume, reason: &str) -> OmittedVolume {

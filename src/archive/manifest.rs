@@ -1,11 +1,11 @@
-//! The record of one backup, and the rules that choose backups for a restore and for deletion.
+//! The record of one backup, and the rules that choose backups for a restore.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use shoal_model::CollectTree as _;
+use shoal_procedure::copies::DataIdentity;
 
 /// The format of the manifest and of the repository's layout that this release writes and reads.
 pub(crate) const FORMAT: u32 = 1;
@@ -26,8 +26,17 @@ pub struct BackupManifest {
     pub volumes: Vec<SavedVolume>,
     /// Local volumes that could not be saved. The backup is complete only if there are none.
     pub missing: Vec<OmittedVolume>,
-    /// Volumes that were not to be saved: those of other drivers, and those deleted during the backup.
+    /// Volumes that were not to be saved: those of other drivers, excluded ones, and those deleted during the backup.
     pub skipped: Vec<OmittedVolume>,
+    /// The names of the volumes that share a pod, and so an instant.
+    #[serde(default)]
+    pub groups: Vec<Vec<String>>,
+    /// If this is a retry of a partial backup, the `time` of the first attempt.
+    #[serde(default)]
+    pub first_attempt: Option<String>,
+    /// Whether retention has deleted some of the volumes, which are then in `missing`.
+    #[serde(default)]
+    pub reduced: bool,
 }
 
 /// One volume of a backup.
@@ -39,6 +48,9 @@ pub struct SavedVolume {
     /// `NAMESPACE/NAME` of its PersistentVolumeClaim; empty if it has none.
     pub claim: String,
     pub node: String,
+    /// The `time` of the attempt that saved this version. It has all writes from before then.
+    #[serde(default)]
+    pub time: String,
     pub content: SavedContent,
 }
 
@@ -54,6 +66,9 @@ pub struct SavedContent {
     pub disk_bytes: u64,
     /// The bytes that this snapshot added to the repository, after compression.
     pub added_bytes: u64,
+    /// `None` if an older release took part in the backup.
+    #[serde(default)]
+    pub data: Option<DataIdentity>,
 }
 
 /// A volume whose data is not in a backup.
@@ -67,6 +82,16 @@ pub struct OmittedVolume {
 impl BackupManifest {
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
+    }
+
+    /// The time of the first attempt, which a backup shares with its retries.
+    pub fn began(&self) -> &str {
+        self.first_attempt.as_deref().unwrap_or(&self.time)
+    }
+
+    /// Whether both backups are of one cluster, and both scheduled or both manual.
+    pub(crate) fn has_origin_of(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.scheduled == other.scheduled
     }
 
     /// The size of the volumes' data.
@@ -85,7 +110,11 @@ impl BackupManifest {
         if value.get("format") != Some(&FORMAT.into()) {
             return Err(Error::Damaged("a newer release wrote the backup; upgrade shoal".into()));
         }
-        serde_json::from_value(value).map_err(invalid)
+        let mut manifest: Self = serde_json::from_value(value).map_err(invalid)?;
+        for volume in manifest.volumes.iter_mut().filter(|volume| volume.time.is_empty()) {
+            volume.time.clone_from(&manifest.time);
+        }
+        Ok(manifest)
     }
 }
 
@@ -106,42 +135,27 @@ pub fn choose<'a>(backups: &'a [BackupManifest], id: Option<&str>) -> Result<&'a
     Ok(newest)
 }
 
-/// The IDs of the backups to delete after `current` was written. `backups` is sorted by time.
-///
-/// Only earlier backups of the same cluster and the same origin, scheduled or manual, expire. The newest `keep`
-/// complete backups stay. Partial backups stay until a complete one follows them, and at most `keep` of them.
-pub fn expired(backups: &[BackupManifest], current: &BackupManifest, keep: usize) -> BTreeSet<String> {
-    let is_peer = |backup: &&BackupManifest| {
-        backup.cluster == current.cluster && backup.scheduled == current.scheduled && backup.time <= current.time
-    };
-    let mut complete = 0;
-    let mut partial = 0;
-    let mut expired = BTreeSet::new();
-    for backup in backups.iter().rev().filter(is_peer) {
-        let is_kept = if backup.is_complete() {
-            complete += 1;
-            complete <= keep
-        } else {
-            partial += 1;
-            complete == 0 && partial <= keep
-        };
-        if !is_kept && backup.id != current.id {
-            expired.insert(backup.id.clone());
+/// The newest version of each PersistentVolume of `cluster`, with the last backup that has it. `backups` is sorted by time.
+pub fn newest_versions<'a>(
+    backups: &'a [BackupManifest],
+    cluster: &str,
+) -> BTreeMap<&'a str, (&'a BackupManifest, &'a SavedVolume)> {
+    let mut newest = BTreeMap::new();
+    for backup in backups.iter().filter(|backup| backup.cluster == cluster) {
+        for volume in &backup.volumes {
+            let known = newest.entry(volume.name.as_str()).or_insert((backup, volume));
+            if known.1.time <= volume.time {
+                *known = (backup, volume);
+            }
         }
     }
-    expired
-}
-
-/// Like [`expired`], for every cluster and origin.
-pub fn expired_overall(backups: &[BackupManifest], keep: usize) -> BTreeSet<String> {
-    let mut seen = BTreeSet::new();
-    let newest = backups.iter().rev().filter(|backup| seen.insert((&backup.cluster, backup.scheduled)));
-    newest.flat_map(|current| expired(backups, current, keep)).collect_tree()
+    newest
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::retention::{expired, expired_overall};
 
     /// One backup for each letter, oldest first: Complete, Partial, Scheduled, or of anOther cluster.
     fn backups(kinds: &str) -> Vec<BackupManifest> {
@@ -167,9 +181,9 @@ mod tests {
             ("CCCCC", 2, "0"),
         ] {
             let all = backups(kinds);
-            assert_eq!(expired(&all, &all[current], 2).into_iter().collect::<String>(), deleted, "{kinds}");
+            assert_eq!(expired(&all, &all[current], 2).deleted.into_iter().collect::<String>(), deleted, "{kinds}");
         }
-        assert_eq!(expired_overall(&backups("OOSSCCP"), 1).into_iter().collect::<String>(), "024");
+        assert_eq!(expired_overall(&backups("OOSSCCP"), 1).deleted.into_iter().collect::<String>(), "024");
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub(crate) async fn run_job(
     }
 }
 
-async fn with_node<T>(exchange: impl Future<Output = io::Result<T>>) -> Result<T, JobError> {
+pub(crate) async fn with_node<T>(exchange: impl Future<Output = io::Result<T>>) -> Result<T, JobError> {
     let result = timeout(MESSAGE_TIMEOUT, exchange).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     result.map_err(|error| JobError::Node(format!("lost contact with the node: {error}")))
 }
@@ -69,7 +69,7 @@ struct JobScope {
 impl JobScope {
     fn of(job: &VolumeJob) -> Self {
         let volumes = match job {
-            VolumeJob::Survey(_) => &[],
+            VolumeJob::Survey(_) | VolumeJob::Inventory | VolumeJob::Recover { .. } => &[],
             VolumeJob::Save { volumes, .. } => volumes.as_slice(),
             VolumeJob::Restore { volume, .. } => std::slice::from_ref(volume),
         };

@@ -18,6 +18,7 @@ use crate::files::FileStore;
 use crate::location::{RepositoryLocation, RepositorySecrets};
 use crate::lock::{LockMode, RepositoryLock};
 use crate::manifest::BackupManifest;
+use crate::retention::Expiry;
 use crate::volume::{HOST, VOLUMES, VolumeKey, VolumeRepository, tree_id};
 use shoal_model::CollectTree as _;
 
@@ -120,24 +121,30 @@ impl BackupRepository {
         problems
     }
 
-    /// Deletes the backups that `select` returns, and all data that no backup needs. Returns their IDs.
+    /// Applies the result of `select`, and deletes all data that no backup needs. Returns the deleted backups' IDs.
     ///
     /// Fails with [`Error::Locked`] if any lease exists. It can be interrupted at any point and run again.
-    pub fn prune(&self, select: impl FnOnce(&[BackupManifest]) -> BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
+    pub fn prune(&self, select: impl FnOnce(&[BackupManifest]) -> Expiry) -> Result<BTreeSet<String>, Error> {
         let lock = RepositoryLock::acquire(&self.store, LockMode::Exclusive)?;
         let store = lock.store();
         let catalog = self.catalog(&store);
-        let mut listing = catalog.list()?;
-        // The data that an unreadable manifest needs is unknown.
-        if let Some(problem) = listing.unreadable.pop() {
-            return Err(Error::Damaged(problem));
+        let mut listing = list_all(&catalog)?;
+        let Expiry { deleted: expired, mut reduced } = select(&listing.backups);
+        reduced.retain(|manifest| !listing.backups.contains(manifest));
+        // On a full disk a backup stays whole, and the deletions below free the space for the next run.
+        let replace = |manifest: &BackupManifest| -> Result<(), Error> {
+            catalog.prepare(manifest, self.objects(&listing, &manifest.id)?.into())?;
+            Ok(catalog.backend.commit_snapshot()?)
+        };
+        let mut first_error = reduced.iter().try_for_each(replace).err();
+        if !reduced.is_empty() {
+            listing = list_all(&catalog)?;
         }
-        let expired = select(&listing.backups);
         let snapshots = listing.snapshots.iter().filter(|(backup, ..)| expired.contains(backup));
-        collect_garbage(&catalog.open()?, &snapshots.map(|(_, id, _)| *id).collect::<Vec<_>>())?;
+        listing.replaced.extend(snapshots.map(|(_, id, _)| *id));
+        collect_garbage(&catalog.open()?, &listing.replaced)?;
         remove_drafts(&*store, CLUSTER)?;
         listing.backups.retain(|backup| !expired.contains(&backup.id));
-        let mut first_error = None;
         for name in store.directories(VOLUMES)? {
             if let Err(error) = self.prune_volume(&store, &name, &listing.backups) {
                 first_error.get_or_insert(Error::Damaged(format!("{VOLUMES}/{name}: {error}")));
@@ -244,6 +251,15 @@ fn create(
     let mut options = config_options(OBJECT_CHUNK_SIZE);
     options.set_chunk_min_size = options.set_chunk_size;
     Ok(backend.repository()?.init(credentials, &KeyOptions::default(), &options)?.key())
+}
+
+/// Fails if a manifest is unreadable, because the data that it needs is then unknown.
+fn list_all(catalog: &BackupCatalog) -> Result<BackupListing, Error> {
+    let mut listing = catalog.list()?;
+    match listing.unreadable.pop() {
+        Some(problem) => Err(Error::Damaged(problem)),
+        None => Ok(listing),
+    }
 }
 
 fn config_options(chunk_size: &str) -> ConfigOptions {

@@ -2,6 +2,7 @@
 
 mod peers;
 mod rig;
+mod versions;
 
 use std::fs::{self, File};
 use std::io::{self, Cursor};
@@ -16,8 +17,9 @@ use rustic_core::{BackupOptions, ReadSource, ReadSourceEntry, RusticResult};
 use self::rig::{FillingStore, OBJECTS, PASSPHRASE, Rig, digest, fill, noise};
 use crate::directory::DirectoryStore;
 use crate::error::Error;
-use crate::manifest::{BackupManifest, expired_overall};
+use crate::manifest::BackupManifest;
 use crate::repository::BackupRepository;
+use crate::retention::{expired_forgetting, expired_overall};
 use crate::volume::{VolumeRepository, chunk_options, new_snapshot};
 
 fn filling() -> (Rig, Arc<FillingStore>) {
@@ -161,7 +163,7 @@ fn pruning_interrupted_at_any_step_keeps_the_retained_backup() {
     fs::write(&draft, "left by a killed process").unwrap();
     for allowed in 0.. {
         store.writes_left.store(allowed, Ordering::Relaxed);
-        let result = rig.repository.prune(|backups| expired_overall(backups, 1));
+        let result = rig.repository.prune(|backups| expired_forgetting(backups, 1, &["gone".into()]));
         assert_eq!(rig.problems(), [""; 0], "after {allowed} changes");
         if result.is_ok() {
             break;
@@ -283,6 +285,7 @@ fn repository_of_format_1_is_restored() {
     });
     let listing = rig.repository.list().unwrap();
     let backup = &listing.backups[0];
+    assert_eq!(backup.volumes[0].time, backup.time);
     assert_eq!(rig.repository.objects(&listing, &backup.id).unwrap(), OBJECTS);
     assert_eq!((&*backup.volumes[0].claim, rig.problems().len()), ("default/data", 0));
     let restored = rig.restore(backup, "restored").unwrap();

@@ -6,12 +6,16 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use super::rig::{OBJECTS, PASSPHRASE, Rig, digest, fill, noise};
 use crate::error::Error;
 use crate::files::FileStore;
 use crate::location::{RepositoryLocation, RepositorySecrets};
-use crate::manifest::expired_overall;
+use crate::retention::{expired_forgetting, expired_overall};
+use crate::s3::retry::RequestRetry;
+use crate::s3::{S3Location, S3Store};
+use shoal_model::Backoff;
 
 /// The addresses and keys that the soak step gives the server.
 const HTTP: &str = "127.0.0.1:8333";
@@ -87,7 +91,11 @@ fn s3_bucket_that_fails_halfway_loses_nothing() {
     let budget = Arc::new(AtomicI64::new(i64::MAX));
     let heals = Arc::new(AtomicI64::new(0));
     let proxy = cutting_proxy(budget.clone(), heals.clone());
-    let rig = Rig::with_store(|_| bucket(&format!("http://{proxy}/backups/site/a"), SECRET_KEY, None));
+    let location = S3Location::parse(&format!("http://{proxy}/backups/site/a")).unwrap();
+    let mut store = S3Store::new(&location, rusty_s3::Credentials::new(KEY_ID, SECRET_KEY), None).unwrap();
+    store.retry =
+        RequestRetry::new(Backoff::new(Duration::from_millis(50), Duration::from_secs(1)), Duration::from_secs(30));
+    let rig = Rig::with_store(|_| Arc::new(store));
     fill(&rig.path("data"));
     fill(&rig.path("gone"));
     let first = rig.back_up(&["data", "gone"]).unwrap();
@@ -106,7 +114,10 @@ fn s3_bucket_that_fails_halfway_loses_nothing() {
     for (lock, _) in direct.list("locks").unwrap() {
         direct.write(&lock, "2020-01-01T00:00:00Z".into()).unwrap();
     }
-    assert_eq!(rig.repository.prune(|backups| expired_overall(backups, 1)).unwrap(), [first.id].into());
+    assert_eq!(
+        rig.repository.prune(|backups| expired_forgetting(backups, 1, &["gone".into()])).unwrap(),
+        [first.id].into()
+    );
     assert_eq!((rig.problems(), direct.list("volumes/gone").unwrap()), (vec![], vec![]));
     assert_eq!(digest(&rig.restore(&second, "restored").unwrap()), digest(&rig.path("data")));
     restic(&format!("s3:http://{HTTP}/backups/site/a/volumes/data"), &["check", "--read-data"]);

@@ -85,7 +85,7 @@ impl Rig {
             fs::create_dir(self.path(to)).unwrap();
         }
         let coordinator = BackupCoordinator::new(self, self.repository.clone(), self.repository.lease_for_reading());
-        self.runtime.block_on(coordinator.restore(&self.volume(&saved.name, to), &saved.content, false))?;
+        self.runtime.block_on(coordinator.restore(&self.volume(&saved.name, to), &saved.content, false, false))?;
         Ok(self.path(to))
     }
 
@@ -105,7 +105,8 @@ impl Rig {
     /// The node of this rig takes the volume's object to be its path.
     fn volume(&self, name: &str, path: &str) -> HostedVolume {
         let object = self.path(path).display().to_string().into();
-        HostedVolume { name: name.into(), claim: format!("default/{name}"), node: name.into(), object }
+        let node = if name == "unreachable" { name } else { "node" };
+        HostedVolume { name: name.into(), claim: format!("default/{name}"), node: node.into(), object }
     }
 }
 
@@ -128,7 +129,7 @@ impl VolumeHosts for Rig {
     }
 
     async fn locate(&self, volume: &str) -> Result<Option<String>, String> {
-        Ok((volume != "deleted").then(|| volume.to_owned()))
+        Ok((volume != "deleted").then(|| if volume == "unreachable" { volume } else { "node" }.to_owned()))
     }
 }
 
@@ -136,7 +137,9 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
     let open = |volume: &JobVolume| VolumeRepository::new(Arc::new(link.clone()), &volume.name, &volume.key);
     let path = |volume: &JobVolume| PathBuf::from(OsStr::from_bytes(&volume.object));
     match job {
-        VolumeJob::Survey(_) => Err(Error::Invalid("unexpected survey".into())),
+        VolumeJob::Survey(_) | VolumeJob::Inventory | VolumeJob::Recover { .. } => {
+            Err(Error::Invalid("unexpected job".into()))
+        }
         VolumeJob::Save { backup_id, volumes } => {
             let meter = Arc::new(move |bytes| {
                 read_bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -38,7 +38,11 @@ pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCo
         return Ok(ExitCode::SUCCESS);
     }
     if history.files.is_empty() {
-        let advice = if is_scheduled { "" } else { "; set backup.directory to schedule them" };
+        let advice = if is_scheduled {
+            ""
+        } else {
+            "; set backup.repository, or backup.directory for only the objects, to schedule them"
+        };
         eprintln!("no scheduled backups found{advice}");
     } else {
         let columns = ["TIME", "NODE", "SIZE", "ENCRYPTED", "PATH"];

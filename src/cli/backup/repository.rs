@@ -16,7 +16,7 @@ use crate::client::{self, Session};
 use crate::failure::{FAILED, Failure};
 use crate::get::table::ObjectTable;
 use shoal_actors::cluster::backups::volumes;
-use shoal_archive::{BackupManifest, BackupRepository, Error, OmittedVolume, expired_overall};
+use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume, expired_forgetting};
 use shoal_model::Timestamp;
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -33,20 +33,25 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
     stream.compat().read_to_end(&mut objects).await?;
     let repository = Arc::new(volumes::blocking(move || BackupRepository::open(&location, &secrets, true)).await?);
     let hosts = ApiHosts::new(&session);
-    let manifest = volumes::back_up(&hosts, &repository, objects.into(), time, false).await;
+    let manifest =
+        volumes::back_up(&hosts, &repository, objects.into(), time, false, flags.retry.then_some(Timestamp(0))).await;
     drop(hosts);
     let manifest = manifest.map_err(|error| Failure::from(error).context("no backup was recorded"))?;
     print_backup(flags, &manifest, &name)?;
     let mut is_failed = !manifest.is_complete();
     if let Some(keep) = flags.keep {
-        match volumes::prune(repository, manifest, keep.into()).await {
-            Ok(deleted) => deleted.iter().for_each(|id| eprintln!("deleted backup {id}")),
+        match volumes::prune(repository.clone(), manifest, keep.into()).await {
+            Ok(expiry) => {
+                expiry.deleted.iter().for_each(|id| eprintln!("deleted backup {id}"));
+                print_kept(&expiry);
+            }
             Err(error) => {
                 eprintln!("warning: failed to delete old backups: {error}");
                 is_failed |= !matches!(error, Error::Locked(_));
             }
         }
     }
+    crate::volume::backup_record::update(&session, repository, &name).await;
     Ok(exit_code(is_failed))
 }
 
@@ -89,13 +94,43 @@ pub(super) fn verify(flags: &BackupFlags, location: &Path) -> Result<ExitCode, F
 
 pub(super) fn prune(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Failure> {
     let keep = flags.keep.ok_or_else(|| Failure::usage("pass --keep with the number of backups to retain"))?;
-    let deleted = open(flags, location)?.prune(|backups| expired_overall(backups, keep.into()))?;
+    let repository = open(flags, location)?;
+    let expiry = volumes::apply_expiry(&repository, |backups| {
+        let expiry = expired_forgetting(backups, keep.into(), &flags.forget_volume);
+        flags.forget_volume.iter().for_each(|name| warn_unless_forgotten(name, backups, &expiry));
+        expiry
+    })?;
+    print_kept(&expiry);
+    let deleted = expiry.deleted;
     if flags.output.is_some() {
         std::println!("{}", serde_json::to_string_pretty(&json!({ "deleted": deleted }))?);
     } else {
         println!("deleted {} and the data that no backup needs", counted(deleted.len(), "backup"));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn warn_unless_forgotten(name: &str, backups: &[BackupManifest], expiry: &Expiry) {
+    let holders = backups.iter().filter(|backup| backup.volumes.iter().any(|volume| volume.name == name));
+    let mut ids: Vec<&str> = holders.map(|backup| backup.id.as_str()).collect();
+    if ids.is_empty() {
+        eprintln!("warning: no backup has a PersistentVolume named {name}");
+    }
+    ids.retain(|id| !expiry.deleted.contains(*id) && !expiry.reduced.iter().any(|backup| backup.id == *id));
+    if !ids.is_empty() {
+        eprintln!("warning: volume {name} stays in the backups that have not expired: {}", ids.join(", "));
+    }
+}
+
+fn print_kept(expiry: &Expiry) {
+    for BackupManifest { id, volumes, .. } in &expiry.reduced {
+        for SavedVolume { name, claim, .. } in volumes {
+            eprintln!("note: the expired backup {id} keeps volume {name} ({claim})");
+        }
+    }
+    if !expiry.reduced.is_empty() {
+        eprintln!("note: later backups lack that data; `shoal backup prune` with --forget-volume deletes it for good");
+    }
 }
 
 fn open(flags: &BackupFlags, location: &Path) -> Result<BackupRepository, Failure> {
@@ -116,11 +151,22 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
             describe_size(manifest.added_bytes())
         );
     }
+    let earlier = manifest.volumes.iter().filter(|volume| volume.time != manifest.time).count();
+    if earlier > 0 {
+        eprintln!(
+            "note: took over {} from the partial backup that began at {}",
+            counted(earlier, "volume"),
+            manifest.began()
+        );
+    }
     for OmittedVolume { name, claim, reason } in &manifest.skipped {
         eprintln!("note: the data of volume {name} ({claim}) is not included: {reason}");
     }
     for OmittedVolume { name, claim, reason } in &manifest.missing {
         eprintln!("error: volume {name} ({claim}) is missing from the backup: {reason}");
+    }
+    if !manifest.is_complete() {
+        eprintln!("note: run the command again with --retry to save only the missing volumes");
     }
     Ok(())
 }
@@ -130,6 +176,7 @@ fn to_json(manifest: &BackupManifest) -> Value {
         "id": manifest.id, "time": manifest.time, "complete": manifest.is_complete(), "scheduled": manifest.scheduled,
         "cluster": manifest.cluster, "sizeBytes": manifest.size_bytes(), "addedBytes": manifest.added_bytes(),
         "volumes": manifest.volumes, "missing": manifest.missing, "skipped": manifest.skipped,
+        "reduced": manifest.reduced,
     })
 }
 
@@ -147,7 +194,13 @@ fn row(manifest: &BackupManifest) -> Vec<String> {
 }
 
 fn state(manifest: &BackupManifest) -> &'static str {
-    if manifest.is_complete() { "complete" } else { "partial" }
+    if manifest.reduced {
+        "reduced"
+    } else if manifest.is_complete() {
+        "complete"
+    } else {
+        "partial"
+    }
 }
 
 fn counted(count: usize, noun: &str) -> String {

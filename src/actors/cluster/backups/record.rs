@@ -8,7 +8,7 @@ use shoal_plan::cluster::backups::{BackupHistory, BackupStatus, CONFIG_MAP, KEY,
 use shoal_store::Store;
 
 /// The record in the ConfigMap `name` of the local replica.
-pub(super) fn read(store: &Store, name: &str) -> BackupHistory {
+pub fn read(store: &Store, name: &str) -> BackupHistory {
     let record = store.get(&ObjectKey::new(id::CONFIG_MAPS, cluster_config::NAMESPACE, name));
     record.and_then(|record| cluster_config::page(&record).ok()).map(|page| parse(&page.entries)).unwrap_or_default()
 }

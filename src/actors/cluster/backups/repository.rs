@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::{record, volumes};
 use crate::cluster::cluster_config::ClusterConfig;
 use crate::cluster::replica_writes::ReplicaWriter;
-use crate::cluster::volume_jobs;
+use crate::cluster::{volume_coverage, volume_jobs};
 use crate::settings::{BackupSettings, LiveSettings};
 use shoal_archive::{BackupManifest, BackupRepository, Error, JobStream};
 use shoal_archive::{RepositoryLocation, RepositorySecrets, VolumeHosts};
@@ -96,8 +96,9 @@ impl RepositorySchedule<'_> {
             Ok(manifest) => manifest,
             Err(error) => return self.fail(BACKUP_RETRY, &error.to_string()).await,
         };
+        let began = Timestamp::parse(manifest.began()).unwrap_or(now);
         let recorded = match manifest.missing.first() {
-            None => self.succeed(&manifest, now).await,
+            None => self.succeed(&manifest, began).await,
             Some(first) => {
                 let count = manifest.missing.len();
                 self.fail(
@@ -107,7 +108,12 @@ impl RepositorySchedule<'_> {
                 .await
             }
         };
-        self.prune(repository, manifest).await.and(recorded)
+        // Retries must not postpone the next backup of the volumes that were saved.
+        let due = Instant::now() + self.settings.every.saturating_sub(self.writer.now().since(began));
+        self.next_attempt = self.next_attempt.map(|at| at.min(due));
+        let pruned = self.prune(repository.clone(), manifest).await;
+        volume_coverage::record(&self.config, repository, &self.settings.repository).await;
+        pruned.and(recorded)
     }
 
     fn is_due(&self, now: Timestamp) -> bool {
@@ -141,7 +147,10 @@ impl RepositorySchedule<'_> {
         let release = env!("CARGO_PKG_VERSION").into();
         let head = Head { cluster, revision: store.revision().0, time: now.rfc3339(), release };
         let objects = Bytes::from(chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat());
-        volumes::back_up(self.writer, repository, objects, now, true).await
+        let every_micros = i64::try_from(self.settings.every.as_micros()).unwrap_or(i64::MAX);
+        let has_failed = self.failures > 0 || self.history().consecutive_failures > 0;
+        let retry_since = has_failed.then_some(Timestamp(now.0.saturating_sub(every_micros)));
+        volumes::back_up(self.writer, repository, objects, now, true, retry_since).await
     }
 
     async fn succeed(&mut self, manifest: &BackupManifest, began: Timestamp) -> Result<(), Status> {
@@ -162,8 +171,9 @@ impl RepositorySchedule<'_> {
 
     async fn prune(&self, repository: Arc<BackupRepository>, current: BackupManifest) -> Result<(), Status> {
         match volumes::prune(repository, current, self.settings.keep).await {
-            Ok(deleted) => {
-                let paths: Vec<String> = deleted.iter().map(|id| self.path_of(id)).collect();
+            Ok(expiry) => {
+                let expired = expiry.deleted.iter().chain(expiry.reduced.iter().map(|backup| &backup.id));
+                let paths: Vec<String> = expired.map(|id| self.path_of(id)).collect();
                 self.record(|history| history.files.retain(|backup| !paths.contains(&backup.path))).await
             }
             Err(error) => {

@@ -8,13 +8,16 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupRepository, Error, HostedVolume};
-use shoal_archive::{OmittedVolume, VolumeHosts, expired};
+use shoal_archive::{Expiry, OmittedVolume, VolumeHosts, expired};
 use shoal_kube::json::{is_true, list, text};
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, Timestamp};
 use shoal_plan::cluster::restore::{is_mark, mapping};
 use shoal_store::backup::{self, BackupReader};
 use shoal_world::task::spawn_blocking;
+
+/// The annotation that excludes the data of a PersistentVolumeClaim if it is `false`.
+const BACKUP_ANNOTATION: &str = "/metadata/annotations/shoal.dev~1backup";
 
 /// The volumes and nodes in a backup of a cluster's objects.
 #[derive(Default)]
@@ -26,6 +29,8 @@ pub struct VolumeInventory {
     other: Vec<OmittedVolume>,
     /// The claims of each pod that has several.
     claim_sets: BTreeSet<BTreeSet<String>>,
+    /// The PersistentVolume and the name of each excluded claim.
+    excluded: BTreeSet<(String, String)>,
     cluster: String,
     is_being_restored: bool,
 }
@@ -41,6 +46,8 @@ impl VolumeInventory {
             inventory.is_being_restored |= is_mark(key);
             if key.is(id::PERSISTENT_VOLUMES) {
                 inventory.add_volume(&key.name, parse(), object.value.clone());
+            } else if key.is(id::PERSISTENT_VOLUME_CLAIMS) {
+                inventory.add_claim(format!("{}/{}", key.namespace, key.name), &parse());
             } else if key.is(id::PODS) {
                 inventory.add_pod(&key.namespace, &parse());
             } else if key.is(id::NODES) {
@@ -64,6 +71,23 @@ impl VolumeInventory {
         match mapping::node_of(&volume).map(str::to_owned) {
             Some(node) => drop(self.local.insert(name.clone(), (HostedVolume { name, claim, node, object }, volume))),
             None => self.other.push(OmittedVolume { name, claim, reason: "it is not a local.shoal.dev volume".into() }),
+        }
+    }
+
+    fn add_claim(&mut self, name: String, claim: &Value) {
+        if text(claim, BACKUP_ANNOTATION) == "false" {
+            self.excluded.insert((text(claim, "/spec/volumeName").to_owned(), name));
+        }
+    }
+
+    /// Skips the volumes of excluded claims. A claim can name any volume, so the volume must name the claim too.
+    fn skip_excluded(&mut self) {
+        for (name, claim) in std::mem::take(&mut self.excluded) {
+            if self.local.get(&name).is_some_and(|(volume, _)| volume.claim == claim) {
+                self.local.remove(&name);
+                let reason = "its PersistentVolumeClaim has the annotation shoal.dev/backup=false".into();
+                self.other.push(OmittedVolume { name, claim, reason });
+            }
         }
     }
 
@@ -96,42 +120,60 @@ impl VolumeInventory {
 }
 
 /// Writes `objects` and the data of their local volumes to `repository`. The result may be a partial backup.
+///
+/// If the last backup is partial and began after `retry_since`, only the volumes that it lacks are saved.
 pub async fn back_up(
     hosts: &dyn VolumeHosts,
     repository: &Arc<BackupRepository>,
     objects: Bytes,
     time: Timestamp,
     scheduled: bool,
+    retry_since: Option<Timestamp>,
 ) -> Result<BackupManifest, Error> {
     let bytes = objects.clone();
     let inventory = blocking(move || VolumeInventory::read(&*bytes).map_err(|error| Error::Damaged(error.to_string())));
-    let inventory = inventory.await?;
+    let mut inventory = inventory.await?;
     // Such a backup would displace a good one.
     if inventory.is_being_restored {
         return Err(Error::Invalid("a restore is in progress; finish or abandon it first".into()));
     }
+    inventory.skip_excluded();
     let groups = inventory.groups();
     let VolumeInventory { cluster, other: skipped, .. } = inventory;
     let manifest = BackupManifest { time: time.rfc3339_micro(), cluster, scheduled, skipped, ..Default::default() };
     let shared = repository.clone();
     let coordinator = BackupCoordinator::new(hosts, repository.clone(), blocking(move || shared.lease()).await?);
-    let result = coordinator.back_up(BackupOrder { objects, groups, manifest }).await;
+    let order = BackupOrder { objects, groups, manifest };
+    let result = match retry_since {
+        Some(since) => coordinator.retry(order, since).await,
+        None => coordinator.back_up(order).await,
+    };
     coordinator.release().await;
     if matches!(&result, Err(Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull) {
         // The failed backup must not leave the disk full.
         let repository = repository.clone();
-        let _ = blocking(move || repository.prune(|_| BTreeSet::new())).await;
+        let _ = blocking(move || repository.prune(|_| Expiry::default())).await;
     }
     result
 }
 
-/// Deletes the backups that `current` displaces, and returns their IDs.
-pub async fn prune(
-    repository: Arc<BackupRepository>,
-    current: BackupManifest,
-    keep: usize,
-) -> Result<BTreeSet<String>, Error> {
-    blocking(move || repository.prune(|backups| expired(backups, &current, keep))).await
+/// Deletes the backups and the versions of volumes that `current` displaces.
+pub async fn prune(repository: Arc<BackupRepository>, current: BackupManifest, keep: usize) -> Result<Expiry, Error> {
+    blocking(move || apply_expiry(&repository, |backups| expired(backups, &current, keep))).await
+}
+
+/// Prunes `repository`, and returns the result of `select`. It blocks.
+pub fn apply_expiry(
+    repository: &BackupRepository,
+    select: impl FnOnce(&[BackupManifest]) -> Expiry,
+) -> Result<Expiry, Error> {
+    let mut reduced = Vec::new();
+    let deleted = repository.prune(|backups| {
+        let expiry = select(backups);
+        reduced.clone_from(&expiry.reduced);
+        expiry
+    })?;
+    Ok(Expiry { deleted, reduced })
 }
 
 /// The node of a local PersistentVolume, unless its data is being deleted.
@@ -142,4 +184,24 @@ pub fn live_node(volume: &Value) -> Option<String> {
 /// Runs an operation on a repository on a thread that may block.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
     spawn_blocking(work).await.map_err(io::Error::from)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_annotation_excludes_only_the_volume_of_its_own_claim() {
+        for (claim, value, skipped) in [("a/own", "false", 1), ("a/own", "true", 0), ("b/other", "false", 0)] {
+            let mut inventory = VolumeInventory::default();
+            let volume =
+                HostedVolume { name: "pv".into(), claim: "a/own".into(), node: "n".into(), object: Bytes::new() };
+            inventory.local.insert("pv".into(), (volume, Value::Null));
+            let metadata = serde_json::json!({ "annotations": { "shoal.dev/backup": value } });
+            inventory
+                .add_claim(claim.into(), &serde_json::json!({ "metadata": metadata, "spec": { "volumeName": "pv" } }));
+            inventory.skip_excluded();
+            assert_eq!((inventory.other.len(), inventory.local.len()), (skipped, 1 - skipped), "{claim} {value}");
+        }
+    }
 }
