@@ -1,5 +1,6 @@
 //! Pure planners of procedures that take several steps on several nodes.
 
+pub mod copies;
 pub mod undo;
 pub mod upgrade;
 pub mod volume_move;

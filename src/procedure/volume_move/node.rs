@@ -1,6 +1,7 @@
 //! The decisions of a node about one volume.
 
 use super::record::{MarkerRole, MoveMarker, MovePhase, MoveProgress, MoveRecord};
+use crate::copies::deletion::DeletionCause;
 
 /// The knowledge of a node about one volume, while it runs no task for that volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub enum NodeMoveTask {
     ReportInterrupted,
     /// Make the staged copy the volume, and remove the marker.
     Install,
-    /// Report [`MoveProgress::Installed`] if the volume's data exists.
+    /// Report [`MoveProgress::Installed`] if the volume has the data of this move.
     ReportInstalled,
     /// Delete the volume's data, and remove the marker.
     DeleteSource,
@@ -80,9 +81,10 @@ impl NodeMoveView {
     }
 
     fn source_task(&self, phase: MovePhase) -> Option<NodeMoveTask> {
+        let moved = DeletionCause::Moved { is_installed: self.target == Some(MoveProgress::Installed) };
         match (phase, &self.source, &self.marker) {
             (MovePhase::Copying, None, None) => Some(NodeMoveTask::Send),
-            (MovePhase::Committed, _, _) if self.target != Some(MoveProgress::Installed) => None,
+            (MovePhase::Committed, _, _) if moved.disposal().is_none() => None,
             // A restore can bring back the record of an old move. Only the marker proves that this data was sent.
             (MovePhase::Committed, _, Some(_)) => Some(NodeMoveTask::DeleteSource),
             (MovePhase::Committed, Some(MoveProgress::Deleted), None) => None,

@@ -4,10 +4,14 @@
 //! <root>/<name>           a directory
 //! <root>/<name>.project   the number of its project, where a `quota` bounds it
 //! <root>/<name>.img       or an `image`, which is reached through a `loop_device`
+//! <root>/.<name>.label    the `label` that identifies its data
 //! ```
 
 pub(super) mod contents;
+pub(super) mod exchange;
 mod image;
+mod inventory;
+mod label;
 mod loop_device;
 mod passes;
 mod quota;
@@ -15,6 +19,7 @@ pub(super) mod snapshots;
 #[cfg(test)]
 mod tests;
 pub(super) mod trash;
+mod trash_entry;
 
 use std::fs;
 use std::io;
@@ -29,6 +34,7 @@ use super::{file_system, persistent};
 use crate::container::name_of_pod;
 use crate::{Error, directory};
 use contents::LocalVolumes;
+use shoal_procedure::copies::CopyLabel;
 
 pub(super) struct LocalDriver(pub Arc<LocalVolumes>);
 
@@ -62,7 +68,12 @@ impl VolumeDriver for LocalDriver {
         let volumes = Arc::clone(&self.0);
         let provisioned = self.run(volume, move |volume, path| {
             release_trash_for_image(&volumes, volume, path);
-            provision(volume, &volumes.root, path)
+            let is_new = !path.try_exists()?;
+            let is_enforced = provision(volume, &volumes.root, path)?;
+            if is_new && let Some(found) = label::read(path)? {
+                label::write_or_warn(path, path, CopyLabel { origin: format!("new:{}", volume.handle), ..found });
+            }
+            Ok(is_enforced)
         });
         provisioned.await
     }
@@ -72,10 +83,11 @@ impl VolumeDriver for LocalDriver {
         let root = self.0.root.clone();
         let deleted = self.run(volume, move |volume, path| {
             if is_image(volume) {
-                image::delete(path)
+                image::delete(path)?;
             } else {
-                persistent::delete(&root, &volume.handle).and_then(|()| quota::release(path))
+                persistent::delete(&root, &volume.handle).and_then(|()| quota::release(path))?;
             }
+            label::remove(path)
         });
         deleted.await
     }

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use shoal_mesh::fabric::{Duplex, ReceiveStream, SendStream};
+use shoal_procedure::copies::DataIdentity;
 use shoal_transfer::{CopyFrame, FrameCodec, FrameSink, MAX_FRAME_BYTES, TreeDigest};
 
 pub(super) const ACTOR: &str = "volume-moves";
@@ -28,6 +29,8 @@ pub(super) struct TransferOffer {
     pub id: String,
     /// The space that the copy needs.
     pub needed_bytes: u64,
+    /// `None` from an older release.
+    pub data: Option<DataIdentity>,
 }
 
 /// Ends a pass: the target makes it durable.

@@ -41,6 +41,13 @@ pub(super) struct MovingVolume {
     pub view: NodeMoveView,
 }
 
+impl MovingVolume {
+    /// The origin in the label of the copy that this move makes.
+    pub fn origin(&self) -> String {
+        format!("move:{}", self.view.record.as_ref().map_or("", |record| record.id.as_str()))
+    }
+}
+
 impl VolumeMover {
     /// `None` if the node has neither the volume's object nor a marker.
     pub async fn read(&self, name: &str) -> Result<Option<MovingVolume>, Error> {
@@ -84,7 +91,7 @@ impl VolumeMover {
                 let _lock = mounter::exclusive(&self.parts, volume).await?;
                 marker::install(&self.local, volume).await
             }
-            NodeMoveTask::ReportInstalled if self.has_data(volume).await? => {
+            NodeMoveTask::ReportInstalled if self.has_moved_data(state).await? => {
                 self.report(state, MoveProgress::Installed).await
             }
             NodeMoveTask::ReportInstalled => {
@@ -101,6 +108,12 @@ impl VolumeMover {
                 marker::remove(&self.local, &volume.handle).await
             }
         }
+    }
+
+    /// Other data under the volume's name, such as a restored backup, must not make the source delete its own.
+    async fn has_moved_data(&self, state: &MovingVolume) -> Result<bool, Error> {
+        let label = self.local.label(&self.local.path(&state.volume)?).await?;
+        Ok(label.is_some_and(|label| label.may_be_from(&state.origin())))
     }
 
     pub async fn has_data(&self, volume: &NodeVolume) -> Result<bool, Error> {

@@ -21,6 +21,7 @@ use shoal_mesh::address::Rejection;
 use shoal_mesh::fabric::Duplex;
 use shoal_mesh::router::{Stream, Streams};
 use shoal_model::NodeId;
+use shoal_procedure::copies::CopyLabel;
 use shoal_procedure::volume_move::node::NodeMoveTask;
 use shoal_procedure::volume_move::record::{
     ImageNeed, MarkerRole, MoveImage, MoveMarker, MovePhase, MoveProgress, MoveRecord,
@@ -116,6 +117,7 @@ impl Receiver {
             let (received, open) = thread.await.map_err(|error| error.to_string())?;
             *link.lock() = Some(open);
             let digest = received.map_err(|error| format!("failed to store the copy: {error}"))?.to_string();
+            self.label_copy(&state).await.map_err(|error| format!("failed to store the copy: {error}"))?;
             mover.report(&state, MoveProgress::Complete { digest }).await.map_err(|error| error.to_string())
         };
         let work = async {
@@ -148,6 +150,14 @@ impl Receiver {
             )));
         }
         Ok(path)
+    }
+
+    async fn label_copy(&self, state: &MovingVolume) -> Result<(), Error> {
+        let local = &self.mover.local;
+        let staged = local.staged_path(&state.volume)?;
+        let own = local.label(&staged).await?.unwrap_or_default();
+        let data = self.offer.data.clone().unwrap_or(own.data);
+        local.set_label(&staged, CopyLabel { data, time: self.mover.parts.clock.now(), origin: state.origin() }).await
     }
 
     /// A pull after the commit would lengthen the stop, and a failed one would strand the pod.

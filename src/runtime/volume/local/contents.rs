@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use nix::sys::statvfs::statvfs;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 
+use super::label::{self, move_data, sync_parent};
 use super::passes::CopyPasses;
 use super::trash::{TRASH_AREA, VolumeTrash};
 use super::{image, loop_device, quota};
@@ -37,9 +37,10 @@ use crate::volume::record::{self, VolumeRecord};
 use crate::{directory, mounts};
 use shoal_model::CollectTree as _;
 use shoal_node::volume::{ENFORCE, NodeVolume, PROVISIONER};
+use shoal_procedure::copies::CopyLabel;
 use shoal_world::task::spawn_blocking;
 
-const STAGING: &str = "staging";
+pub(super) const STAGING: &str = "staging";
 /// The share of the disk that copies leave free beyond the eviction threshold, in percent.
 const MARGIN_PERCENT: u64 = 5;
 /// The limit of that margin on a large disk.
@@ -163,23 +164,28 @@ impl LocalVolumes {
 
     /// Releases the trash until more than `bytes` are spare, unless they would not fit anyway. Returns whether it had data.
     pub fn release_trash_for(&self, bytes: u64) -> io::Result<bool> {
+        self.release_trash(bytes, true)
+    }
+
+    fn release_trash(&self, bytes: u64, includes_replaced: bool) -> io::Result<bool> {
         let has_space = || !self.spare_bytes().is_ok_and(|spare| spare <= bytes);
         if has_space() || !self.root.exists() {
             return Ok(false);
         }
         let disk = statvfs(&self.root)?;
         let free_bytes = disk.blocks_available().saturating_mul(disk.fragment_size());
-        if bytes > free_bytes.saturating_add(self.trash.bytes()?) {
+        if bytes > free_bytes.saturating_add(self.trash.releasable_bytes(includes_replaced)?) {
             return Ok(false);
         }
-        self.trash.release_until(&has_space)
+        self.trash.release_until(includes_replaced, &has_space)
     }
 
     /// Fails with `StorageFull` unless more than `bytes` are spare, after releasing the trash if that helps.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
         // The trash is not given up for a copy that would be refused anyway.
         if bytes >= self.spare_bytes()? && (bytes == 0 || bytes < self.spare_bytes_with(self.trash.bytes()?)?) {
-            self.release_trash_for(bytes)?;
+            // The restore of one volume must not delete the data that the restore of another has just replaced.
+            self.release_trash(bytes, false)?;
         }
         let spare = self.spare_bytes()?;
         if bytes < spare {
@@ -268,23 +274,47 @@ impl LocalVolumes {
             let _copy = this.lock_copies([&from]);
             let _volume = this.lock_volumes(&[&volume]);
             if from.try_exists()? || !path.try_exists()? {
-                if from.is_dir() == Self::is_image(&volume) {
-                    let message = format!("{} is missing, or is not the volume's kind of data", from.display());
-                    return Err(io::Error::other(message));
-                }
-                if Self::is_image(&volume) {
-                    image::fit(&volume, &from)?;
-                }
-                if syncs {
-                    nix::unistd::syncfs(File::open(&from)?)?;
-                }
-                move_data(&from, &path)?;
+                Self::prepare_install(&volume, &from, syncs)?;
+                move_data(&from, &path, label::read(&from)?)?;
+            } else if label::is_for_other_data(&from, &path)? {
+                return Err(io::Error::other(format!("the copy is missing, and {} holds other data", path.display())));
             }
-            sync_parent(&path)?;
-            quota::limit(&path, volume.size_bytes)?;
-            Ok(Self::is_image(&volume) || quota::project(&path)?.is_some())
+            label::remove(&from)?;
+            Self::finish_install(&volume, &path)
         })
         .await
+    }
+
+    pub(super) fn prepare_install(volume: &NodeVolume, from: &Path, syncs: bool) -> io::Result<()> {
+        if from.is_dir() == Self::is_image(volume) {
+            let message = format!("{} is missing, or is not the volume's kind of data", from.display());
+            return Err(io::Error::other(message));
+        }
+        if Self::is_image(volume) {
+            image::fit(volume, from)?;
+        }
+        if syncs {
+            nix::unistd::syncfs(File::open(from)?)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish_install(volume: &NodeVolume, path: &Path) -> io::Result<bool> {
+        sync_parent(path)?;
+        quota::limit(path, volume.size_bytes)?;
+        Ok(Self::is_image(volume) || quota::project(path)?.is_some())
+    }
+
+    /// Which data is at `path`; `None` if there is none.
+    pub async fn label(self: &Arc<Self>, path: &Path) -> Result<Option<CopyLabel>, Error> {
+        let path = path.to_owned();
+        self.run(move |_, _| label::read(&path)).await
+    }
+
+    /// Records which data is at `path`. The label follows the data into a volume and into the trash.
+    pub async fn set_label(self: &Arc<Self>, path: &Path, new: CopyLabel) -> Result<(), Error> {
+        let path = path.to_owned();
+        self.run(move |_, _| label::write(&path, &path, new)).await
     }
 
     /// Moves the volume's data to `to`, atomically and durably. Returns `false` if the volume has no data.
@@ -298,18 +328,21 @@ impl LocalVolumes {
             if !path.try_exists()? {
                 return Ok(false);
             }
-            let busy = |user: String| io::Error::new(io::ErrorKind::ResourceBusy, format!("{user} uses the volume"));
-            if let Some(uid) = pod_uids(&this.records(&[&volume])?).first() {
-                return Err(busy(format!("pod {uid}")));
-            }
-            let resolved = mounts::resolve(&path)?;
-            let mount = mounts::below(&this.root)?.into_iter().find(|point| point.starts_with(&resolved));
-            if let Some(user) = mount.or(loop_device::find(&path)?) {
-                return Err(busy(user.display().to_string()));
-            }
-            move_data(&path, &to).map(|()| true)
+            this.check_unused(&volume, &path)?;
+            move_data(&path, &to, label::read(&path)?).map(|()| true)
         })
         .await
+    }
+
+    /// The caller holds the volume's lock.
+    pub(super) fn check_unused(&self, volume: &NodeVolume, path: &Path) -> io::Result<()> {
+        let busy = |user: String| io::Error::new(io::ErrorKind::ResourceBusy, format!("{user} uses the volume"));
+        if let Some(uid) = pod_uids(&self.records(&[volume])?).first() {
+            return Err(busy(format!("pod {uid}")));
+        }
+        let resolved = mounts::resolve(path)?;
+        let mount = mounts::below(&self.root)?.into_iter().find(|point| point.starts_with(&resolved));
+        mount.or(loop_device::find(path)?).map_or(Ok(()), |user| Err(busy(user.display().to_string())))
     }
 
     /// Deletes data in an area, and frees its quota. A missing path is not an error.
@@ -417,16 +450,16 @@ impl LocalVolumes {
         Ok(records)
     }
 
-    fn lock_volumes(&self, volumes: &[&NodeVolume]) -> Vec<OwnedMutexGuard<()>> {
+    pub(super) fn lock_volumes(&self, volumes: &[&NodeVolume]) -> Vec<OwnedMutexGuard<()>> {
         lock_all(&self.locks, volumes.iter().map(|volume| volume.handle.clone()).collect_tree())
     }
 
-    fn lock_copies<'a>(&self, paths: impl IntoIterator<Item = &'a PathBuf>) -> Vec<OwnedMutexGuard<()>> {
+    pub(super) fn lock_copies<'a>(&self, paths: impl IntoIterator<Item = &'a PathBuf>) -> Vec<OwnedMutexGuard<()>> {
         lock_all(&self.copy_locks, paths.into_iter().map(|path| path.display().to_string()).collect_tree())
     }
 
     /// Runs `job` on a blocking thread. Its second argument reports whether the caller has gone.
-    async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         job: impl FnOnce(&Self, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
@@ -461,6 +494,7 @@ pub(super) fn provision_directory(volume: &NodeVolume, parent: &Path, path: &Pat
 pub(super) fn remove_data(path: &Path) -> io::Result<()> {
     let has_data = path.try_exists()?;
     directory::remove(path)?;
+    label::remove(path)?;
     unless_missing(fs::remove_file(path.with_extension("draft")))?;
     // Without data, the note is left from a move, and the project belongs to the moved data.
     if has_data {
@@ -468,23 +502,6 @@ pub(super) fn remove_data(path: &Path) -> io::Result<()> {
     } else {
         unless_missing(fs::remove_file(path.with_extension("project"))).map(drop)
     }
-}
-
-/// The quota's note is written first and removed last, so that the data has a note after a crash at any point.
-fn move_data(from: &Path, to: &Path) -> io::Result<()> {
-    if to.try_exists()? {
-        let message = format!("{} already exists and was not replaced", to.display());
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
-    }
-    let project = quota::project(from)?;
-    // A note without data is left from a crash, and its project may belong to other data by now.
-    unless_missing(fs::remove_file(to.with_extension("project")))?;
-    if let Some(project) = project {
-        persistent::write_durably(&to.with_extension("project"), project.to_string().as_bytes())?;
-    }
-    renameat2(AT_FDCWD, from, AT_FDCWD, to, RenameFlags::RENAME_NOREPLACE)?;
-    unless_missing(fs::remove_file(from.with_extension("project")))?;
-    sync_parent(to).and(sync_parent(from))
 }
 
 /// Locks in the order of the names, so that two callers cannot deadlock.
@@ -500,8 +517,4 @@ fn file_name(volume: &NodeVolume) -> Result<String, Error> {
     let name = name_of_pod(&volume.handle)
         .map_err(|_| Error::Config(format!("{:?} is not a valid local volume name", volume.handle)))?;
     Ok(if LocalVolumes::is_image(volume) { format!("{name}.img") } else { name.to_owned() })
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }

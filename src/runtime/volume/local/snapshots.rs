@@ -7,7 +7,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,9 +20,12 @@ use crate::error::Error;
 use crate::volume::persistent::{unless_missing, write_durably};
 use shoal_model::Timestamp;
 use shoal_node::volume::NodeVolume;
+use shoal_procedure::copies::CopyLabel;
 use shoal_world::task::spawn_blocking;
 
-const AREA: &str = "snapshots";
+/// The origin of a snapshot or a clone is this and the name of its source.
+pub(super) const SOURCE_PREFIX: &str = "volume:";
+pub(super) const AREA: &str = "snapshots";
 const MANIFEST: &str = "snapshot.json";
 const VERSION: u32 = 1;
 /// Attempts at a copy that a starting or stopping pod interrupts.
@@ -86,6 +89,7 @@ impl LocalSnapshots {
             is_image,
             frozen_ms: millis(copy.frozen_for),
         };
+        self.label_copy(volume, &target, manifest.created).await?;
         let written = manifest.clone();
         blocking(move || write_durably(&directory.join(MANIFEST), &serde_json::to_vec(&written)?)).await?;
         Ok(manifest)
@@ -113,7 +117,10 @@ impl LocalSnapshots {
         let manifest = self.find(id).await?.ok_or_else(missing)?;
         check_format(manifest.is_image, volume)?;
         let staged = self.0.stage(volume).await?;
-        self.0.copy(&self.directory(id)?.join(data_name(manifest.is_image)), &staged).await?;
+        let source = self.directory(id)?.join(data_name(manifest.is_image));
+        self.0.copy(&source, &staged).await?;
+        let data = self.0.label(&source).await?.ok_or_else(missing)?.data;
+        self.0.set_label(&staged, CopyLabel { data, time: manifest.created, origin: format!("snapshot:{id}") }).await?;
         // If the snapshot was deleted during the copy, files may be missing.
         self.find(id).await?.ok_or_else(missing)?;
         Ok(staged)
@@ -124,7 +131,14 @@ impl LocalSnapshots {
         check_format(LocalVolumes::is_image(source), volume)?;
         let staged = self.0.stage(volume).await?;
         self.0.copy_consistently(vec![(source.clone(), staged.clone())]).await?;
+        let began = self.0.label(&staged).await?.unwrap_or_default().time;
+        self.label_copy(source, &staged, began).await?;
         Ok(staged)
+    }
+
+    async fn label_copy(&self, source: &NodeVolume, copy: &Path, time: Timestamp) -> Result<(), Error> {
+        let data = self.0.label(&self.0.path(source)?).await?.unwrap_or_default().data;
+        self.0.set_label(copy, CopyLabel { data, time, origin: format!("{SOURCE_PREFIX}{}", source.handle) }).await
     }
 
     fn directory(&self, id: &str) -> Result<PathBuf, Error> {

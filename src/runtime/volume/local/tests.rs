@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use super::LocalDriver;
 use super::contents::{CopySettings, LocalVolumes};
 use super::snapshots::LocalSnapshots;
+use super::trash_entry::{TrashEntry, TrashNote};
 use crate::cgroup::{self, freezer::PodFreezer};
 use crate::directory::Access;
 use crate::volume::freeze::{Freeze, FreezeSet};
@@ -113,11 +114,10 @@ async fn until(holds: impl Fn() -> bool) {
 async fn trash_is_released_before_a_volume_or_a_pod_lacks_space() {
     let host = Host::new("tmpfs");
     let fill_trash = |mebibytes: usize| {
-        host.volumes.area(super::trash::TRASH_AREA).unwrap();
-        let slot = host.volumes.trash().slot("deleted").unwrap();
-        slot.prepare(Timestamp(0)).unwrap();
-        fs::write(slot.data_path(true), vec![1; mebibytes << 20]).unwrap();
-        slot.data_path(true)
+        let base = host.volumes.area(super::trash::TRASH_AREA).unwrap().join("deleted");
+        let image = TrashEntry::create(base, TrashNote::default()).unwrap().data_path(true);
+        fs::write(&image, vec![1; mebibytes << 20]).unwrap();
+        image
     };
     let trashed = fill_trash(150);
     assert!(!host.volumes.release_trash_for(0).unwrap());

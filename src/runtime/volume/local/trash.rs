@@ -1,33 +1,27 @@
-//! The data of deleted local volumes, kept so that `shoal undo` can bring it back.
-//!
-//! ```text
-//! <root>/.trash/<name>[.img]   the volume's directory or image
-//! <root>/.trash/<name>.note    when it was deleted, and its size
-//! ```
-//!
-//! Only data with a note is complete. The note is written before the data arrives, and removed before any of it is deleted.
+//! The data of deleted local volumes and replaced data, kept so that users can bring it back.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::quota;
-use crate::directory;
-use crate::volume::persistent::{unless_missing, write_durably};
-use shoal_model::{SharedSort as _, Timestamp};
+use super::label;
+use super::trash_entry::{TrashCause, TrashEntry};
+use crate::volume::persistent::unless_missing;
+use shoal_fault::fault;
+use shoal_model::Timestamp;
+use shoal_procedure::copies::TrashSelector;
+use shoal_procedure::copies::deletion::{CopyFacts, DeletionCause, Disposal, MAX_TRASH_ENTRIES, plan_deletion};
 
 /// The name of the trash among the areas of the volumes directory.
 pub const TRASH_AREA: &str = "trash";
-/// Maximum number of volumes in the trash.
-const MAX_VOLUMES: usize = 1000;
-const NOTE_VERSION: u32 = 1;
+/// Maximum number of evictions that wait to become events. Further ones are only logged.
+const MAX_EVICTIONS: usize = 100;
 
 /// The settings `undo.keep` and `undo.max_volume_bytes`. By default nothing is kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,7 +30,7 @@ pub struct TrashLimits {
     pub max_bytes: u64,
 }
 
-/// One node's trash. Its methods block, except for `changed` and those that only read memory.
+/// One node's trash. Its methods block, except for the asynchronous ones and those that only read memory.
 pub struct VolumeTrash {
     path: PathBuf,
     limits: Mutex<TrashLimits>,
@@ -45,29 +39,16 @@ pub struct VolumeTrash {
     /// Held while data is released, so that a caller that needs space waits for space that is being freed.
     releasing: Mutex<()>,
     changes: Notify,
+    evictions: Mutex<Vec<String>>,
+    evicted: Notify,
 }
 
-/// Exclusive access to one volume's place in the trash.
+/// Exclusive access to one volume's entries in the trash.
 pub struct TrashSlot {
-    /// The path of a directory. The other paths add an extension.
+    /// The base path of the entry of the volume's last deletion.
     base: PathBuf,
     name: String,
     busy: Arc<Mutex<BTreeSet<String>>>,
-}
-
-#[derive(Clone, Copy, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Note {
-    version: u32,
-    deleted_at: Timestamp,
-    /// `None` until it has been measured.
-    bytes: Option<u64>,
-}
-
-struct Trashed {
-    name: String,
-    deleted_at: Timestamp,
-    bytes: u64,
 }
 
 impl VolumeTrash {
@@ -78,6 +59,8 @@ impl VolumeTrash {
             busy: Arc::default(),
             releasing: Mutex::default(),
             changes: Notify::new(),
+            evictions: Mutex::default(),
+            evicted: Notify::new(),
         }
     }
 
@@ -106,119 +89,166 @@ impl VolumeTrash {
         self.changes.notified().await;
     }
 
-    /// The disk space that releasing everything would free.
-    pub fn bytes(&self) -> io::Result<u64> {
-        Ok(self.volumes()?.iter().map(|volume| volume.bytes).sum())
+    /// Waits for messages about data that was deleted before `undo.keep` had passed. Cancel-safe.
+    pub async fn evictions(&self) -> Vec<String> {
+        self.evicted.notified().await;
+        std::mem::take(&mut *self.evictions.lock())
     }
 
-    /// Releases the volumes that have expired, and the oldest ones beyond the limits.
+    /// The disk space that a new copy can take from the trash.
+    pub fn bytes(&self) -> io::Result<u64> {
+        self.releasable_bytes(false)
+    }
+
+    /// Releases the entries that have expired or exceed the limits.
     pub fn expire(&self, now: Timestamp) -> io::Result<()> {
         let _releasing = self.releasing.lock();
-        let limits = *self.limits.lock();
-        let mut bytes = 0;
-        let mut result = Ok(());
-        for (newer, volume) in self.volumes()?.iter().rev().enumerate() {
-            let reason = if now.since(volume.deleted_at) >= limits.keep {
-                "undo.keep has passed"
-            } else if volume.bytes > limits.max_bytes.saturating_sub(bytes) || newer >= MAX_VOLUMES {
-                "the trash exceeds its limit (undo.max_volume_bytes)"
-            } else {
-                bytes += volume.bytes;
-                continue;
-            };
-            result = result.and(self.release(&volume.name, reason));
-        }
-        result
+        let TrashLimits { keep, max_bytes } = *self.limits.lock();
+        let entries = self.entries(true)?;
+        let planned = plan(&entries, DeletionCause::TrashLimits { now, keep, max_bytes }).into_iter();
+        let reason = "the trash exceeds its limit (undo.max_volume_bytes)";
+        planned.map(|(entry, disposal)| self.release(entry, disposal, reason)).fold(Ok(()), Result::and)
     }
 
-    /// Releases the oldest volumes until `has_space`. Returns whether the trash had any.
-    pub(super) fn release_until(&self, has_space: &dyn Fn() -> bool) -> io::Result<bool> {
+    pub(super) fn releasable_bytes(&self, includes_replaced: bool) -> io::Result<u64> {
+        Ok(self.entries(includes_replaced)?.iter().map(TrashEntry::bytes).sum())
+    }
+
+    /// Releases entries until `has_space`. Returns whether the trash had any.
+    pub(super) fn release_until(&self, includes_replaced: bool, has_space: &dyn Fn() -> bool) -> io::Result<bool> {
         let _releasing = self.releasing.lock();
-        let volumes = self.volumes()?;
-        let needed = volumes.iter().take_while(|_| !has_space());
-        let released = needed.map(|volume| self.release(&volume.name, "the node needs the disk space"));
-        released.fold(Ok(()), Result::and).map(|()| !volumes.is_empty())
+        let entries = self.entries(includes_replaced)?;
+        let needed = plan(&entries, DeletionCause::DiskSpace).into_iter().take_while(|_| !has_space());
+        let released = needed.map(|(entry, disposal)| self.release(entry, disposal, "the node needs the disk space"));
+        released.fold(Ok(()), Result::and).map(|()| !entries.is_empty())
     }
 
-    fn release(&self, name: &str, reason: &str) -> io::Result<()> {
-        let Some(slot) = self.slot(name) else { return Ok(()) };
-        tracing::info!(volume = name, reason, "deleting the data of a deleted volume for good");
-        slot.discard()
+    /// Whether entries of these sizes fit beside those that are not in use.
+    pub(super) fn has_capacity(&self, sizes: &[u64]) -> io::Result<bool> {
+        let entries = self.entries(true)?;
+        let bytes: u64 = entries.iter().map(TrashEntry::bytes).chain(sizes.iter().copied()).sum();
+        let max_bytes = self.limits.lock().max_bytes;
+        Ok(self.is_enabled() && bytes <= max_bytes && entries.len() + sizes.len() <= MAX_TRASH_ENTRIES)
     }
 
-    /// The volumes that are not in use, oldest first. What an interrupted release has left counts as the oldest.
-    fn volumes(&self) -> io::Result<Vec<Trashed>> {
-        let mut names = BTreeSet::new();
-        for file in unless_missing(fs::read_dir(&self.path))?.into_iter().flatten() {
-            names.extend(file?.path().file_stem().and_then(|stem| stem.to_str()).map(str::to_owned));
+    pub(super) fn report_eviction(&self, volume: &str, claim: &str, reason: &str) {
+        tracing::warn!(volume, claim, reason, "deleting volume data before undo.keep has passed");
+        let owner = if claim.is_empty() { String::new() } else { format!(" (claim {claim})") };
+        let mut evictions = self.evictions.lock();
+        if evictions.len() < MAX_EVICTIONS {
+            evictions.push(format!("Former data of volume {volume}{owner} can no longer be recovered: {reason}"));
         }
-        let mut volumes = Vec::new();
-        for slot in names.iter().filter_map(|name| self.slot(name)) {
-            let note = slot.note()?;
-            let bytes = note.and_then(|note| note.bytes).unwrap_or_else(|| slot.measure(note));
-            let deleted_at = note.map(|note| note.deleted_at).unwrap_or_default();
-            volumes.push(Trashed { name: slot.name.clone(), deleted_at, bytes });
+        self.evicted.notify_one();
+    }
+
+    /// The base paths of all entries.
+    pub(super) fn bases(&self) -> io::Result<BTreeSet<PathBuf>> {
+        bases_in(&self.path)
+    }
+
+    fn release(&self, planned: &TrashEntry, disposal: Disposal, reason: &str) -> io::Result<()> {
+        let Some(_slot) = self.slot(planned.volume()) else { return Ok(()) };
+        // A new deletion may have taken this path since the plan was made.
+        let entry = TrashEntry::read(planned.base.clone())?;
+        if entry.note.deleted_at != planned.note.deleted_at {
+            return Ok(());
         }
-        volumes.shared_sort_by_key(|volume| volume.deleted_at);
-        Ok(volumes)
+        if disposal == Disposal::Evict && entry.data.is_some() {
+            self.report_eviction(entry.volume(), &entry.note.claim, reason);
+        } else {
+            tracing::info!(volume = entry.volume(), "deleting expired volume data for good");
+        }
+        entry.discard()
+    }
+
+    /// The measured entries of the volumes that are not in use.
+    fn entries(&self, includes_replaced: bool) -> io::Result<Vec<TrashEntry>> {
+        let mut entries = Vec::new();
+        for base in self.bases()? {
+            let Some(_slot) = self.slot(label::volume_name(&base)) else { continue };
+            let mut entry = TrashEntry::read(base)?;
+            if let Err(error) = entry.settle() {
+                tracing::warn!(volume = entry.volume(), %error, "failed to put back data after an interrupted restore");
+            } else if includes_replaced || !entry.is_replaced() {
+                entry.measure();
+                entries.push(entry);
+            }
+        }
+        Ok(entries)
     }
 }
 
 impl TrashSlot {
-    /// Where the volume's directory or image is.
-    pub fn data_path(&self, is_image: bool) -> PathBuf {
-        self.base.with_extension(if is_image { "img" } else { "" })
-    }
-
-    /// Discards an earlier volume of this name, and prepares for data that is deleted at `now`.
-    pub fn prepare(&self, now: Timestamp) -> io::Result<()> {
-        self.discard()?;
-        self.write_note(Note { version: NOTE_VERSION, deleted_at: now, bytes: None })
-    }
-
-    /// Whether the trash has all of the volume's data.
-    pub fn is_complete(&self, is_image: bool) -> io::Result<bool> {
-        Ok(self.note()?.is_some() && self.data_path(is_image).try_exists()?)
-    }
-
-    /// Deletes the data for good, if there is any.
-    pub fn discard(&self) -> io::Result<()> {
-        if unless_missing(fs::remove_file(self.base.with_extension("note")))?.is_some() {
-            self.base.parent().map_or(Ok(()), |trash| File::open(trash)?.sync_all())?;
+    /// Also ends a replacement that a crash has interrupted.
+    pub(super) fn entries(&self) -> io::Result<Vec<TrashEntry>> {
+        let mut entries = Vec::new();
+        for base in bases_in(self.base.parent().unwrap_or(&self.base))? {
+            if label::volume_name(&base) == self.name {
+                let mut entry = TrashEntry::read(base)?;
+                entry.settle()?;
+                entries.push(entry);
+            }
         }
-        // Without a directory, the project's note is left from a move, and the project belongs to the moved data.
-        if self.base.try_exists()? {
-            directory::remove(&self.base)?;
-            quota::release(&self.base)?;
-        }
-        let remove = |extension| unless_missing(fs::remove_file(self.base.with_extension(extension))).map(drop);
-        ["img", "project", "draft"].into_iter().try_for_each(remove)
+        Ok(entries)
     }
 
-    /// A note is replaced atomically, so one that cannot be decoded is damaged, or from a later release.
-    fn note(&self) -> io::Result<Option<Note>> {
-        let path = self.base.with_extension("note");
-        let Some(bytes) = unless_missing(fs::read(&path))? else { return Ok(None) };
-        if let Ok(note) = serde_json::from_slice(&bytes) {
-            return Ok(Some(note));
-        }
-        let age = fs::metadata(&path)?.modified()?.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        Ok(Some(Note { version: NOTE_VERSION, deleted_at: Timestamp(0) + age, bytes: None }))
+    /// The complete entry that `selector` names.
+    pub(super) fn find(&self, selector: TrashSelector) -> io::Result<Option<TrashEntry>> {
+        let is_selected = |entry: &TrashEntry| match (selector, entry.note.cause) {
+            (TrashSelector::Entry(id), _) => entry.note.deleted_at.0 == id,
+            (TrashSelector::Last, _) | (_, TrashCause::Unrecorded) => entry.base == self.base,
+            (TrashSelector::Between(from, to), TrashCause::Deleted(first, last)) => from <= last && first <= to,
+            (TrashSelector::Between(_, to), TrashCause::DeletedBefore(next)) => to < next,
+            _ => false,
+        };
+        let selected = self.entries()?.into_iter().filter(|entry| entry.data.is_some() && is_selected(entry));
+        // An entry with its revision is certain. Of the others, the first that followed the deletion is its own.
+        Ok(selected.min_by_key(|entry| (!matches!(entry.note.cause, TrashCause::Deleted(..)), entry.note.deleted_at)))
     }
 
-    /// Data that cannot be measured counts as empty: it still expires, and is still released for space.
-    fn measure(&self, note: Option<Note>) -> u64 {
-        let sizes =
-            [false, true].into_iter().filter_map(|is_image| shoal_transfer::used_bytes(&self.data_path(is_image)).ok());
-        let bytes = sizes.sum();
-        if let Some(Err(error)) = note.map(|note| self.write_note(Note { bytes: Some(bytes), ..note })) {
-            tracing::debug!(volume = self.name, %error, "failed to record the size of a deleted volume");
+    /// Frees the path of the last deletion for the one at `revision`.
+    #[fault("trash-keyed-by-name", self.last()?.discard()?)]
+    pub(super) fn retire_last(&self, revision: u64) -> io::Result<()> {
+        let last = self.last()?;
+        if let Some(data) = &last.data {
+            let mut note = last.note.clone();
+            if note.cause == TrashCause::Unrecorded {
+                note.cause = TrashCause::DeletedBefore(revision);
+            }
+            let retired = TrashEntry::create(self.base_at(note.deleted_at), note)?;
+            label::move_data(data, &retired.data_path(data.extension().is_some()), None)?;
         }
-        bytes
+        last.discard()
     }
 
-    fn write_note(&self, note: Note) -> io::Result<()> {
-        write_durably(&self.base.with_extension("note"), &serde_json::to_vec(&note)?)
+    /// Makes the entry of the last deletion that of the deletion at `revision` too.
+    pub(super) fn extend_last(&self, revision: u64) -> io::Result<()> {
+        let mut entry = self.last()?;
+        let TrashCause::Deleted(first, last) = entry.note.cause else { return Ok(()) };
+        entry.note.cause = TrashCause::Deleted(first, last.max(revision));
+        entry.save()
+    }
+
+    pub(super) fn purge(&self) -> io::Result<()> {
+        let entries = self.entries()?;
+        plan(&entries, DeletionCause::Purged).into_iter().try_for_each(|(entry, _)| entry.discard())
+    }
+
+    /// The first instant from `now` on that is not the ID of an entry.
+    pub(super) fn unused_time(&self, mut now: Timestamp) -> io::Result<Timestamp> {
+        let entries = self.entries()?;
+        while entries.iter().any(|entry| entry.note.deleted_at == now || entry.base == self.base_at(now)) {
+            now.0 += 1;
+        }
+        Ok(now)
+    }
+
+    pub(super) fn last(&self) -> io::Result<TrashEntry> {
+        TrashEntry::read(self.base.clone())
+    }
+
+    pub(super) fn base_at(&self, time: Timestamp) -> PathBuf {
+        self.base.with_file_name(format!("{}~{}", self.name, time.0))
     }
 }
 
@@ -228,10 +258,30 @@ impl Drop for TrashSlot {
     }
 }
 
+fn plan(entries: &[TrashEntry], cause: DeletionCause) -> Vec<(&TrashEntry, Disposal)> {
+    let copies = entries.iter().map(|entry| CopyFacts {
+        volume: entry.volume(),
+        namespace: entry.note.claim.split('/').next().unwrap_or_default(),
+        time: entry.note.deleted_at,
+        bytes: entry.bytes(),
+    });
+    let planned = plan_deletion(&copies.collect::<Vec<_>>(), cause);
+    planned.into_iter().filter_map(|(index, disposal)| Some((entries.get(index)?, disposal))).collect()
+}
+
+fn bases_in(trash: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    let mut bases = BTreeSet::new();
+    for file in unless_missing(fs::read_dir(trash))?.into_iter().flatten() {
+        bases.insert(file?.path().with_extension(""));
+    }
+    Ok(bases)
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
 
+    use super::super::trash_entry::TrashNote;
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -246,16 +296,16 @@ mod tests {
         let trash = VolumeTrash::new(top.path().to_owned());
         trash.set_limits(TrashLimits { keep: Duration::from_hours(24), max_bytes: 4 << 20 });
         for (hour, (name, bytes)) in (1..).zip(sizes) {
-            let slot = trash.slot(name).unwrap();
-            slot.prepare(at(hour)).unwrap();
-            fs::create_dir(slot.data_path(false)).unwrap();
-            fs::write(slot.data_path(false).join("rows"), vec![1; *bytes]).unwrap();
+            let note = TrashNote { deleted_at: at(hour), ..TrashNote::default() };
+            let entry = TrashEntry::create(top.path().join(name), note).unwrap();
+            fs::create_dir(&entry.base).unwrap();
+            fs::write(entry.base.join("rows"), vec![1; *bytes]).unwrap();
         }
         (top, trash)
     }
 
     fn names(trash: &VolumeTrash) -> Vec<String> {
-        trash.volumes().unwrap().into_iter().map(|volume| volume.name).collect()
+        trash.entries(true).unwrap().iter().map(|entry| entry.volume().to_owned()).collect()
     }
 
     #[test]
@@ -274,17 +324,17 @@ mod tests {
         let (_top, trash) = trash_with(&[("restoring", 1), ("a", 1), ("b", 1)]);
         let slot = trash.slot("restoring").unwrap();
         let checks = Cell::new(0);
-        assert!(trash.release_until(&|| checks.replace(checks.get() + 1) > 0).unwrap());
-        assert!(slot.is_complete(false).unwrap());
+        assert!(trash.release_until(true, &|| checks.replace(checks.get() + 1) > 0).unwrap());
+        assert!(slot.find(TrashSelector::Last).unwrap().is_some());
         drop(slot);
-        assert_eq!(names(&trash), ["restoring", "b"]);
+        assert_eq!(names(&trash), ["b", "restoring"]);
     }
 
     #[test]
     fn trash_never_offers_data_whose_release_was_interrupted() {
         let (top, trash) = trash_with(&[("half", 1)]);
         fs::remove_file(top.path().join("half.note")).unwrap();
-        assert!(!trash.slot("half").unwrap().is_complete(false).unwrap());
+        assert!(trash.slot("half").unwrap().find(TrashSelector::Last).unwrap().is_none());
         trash.expire(at(25)).unwrap();
         assert!(!top.path().join("half").exists());
     }
@@ -296,6 +346,6 @@ mod tests {
         fs::write(top.path().join("pvc-1.img"), "image").unwrap();
         trash.expire(at(24)).unwrap();
         assert_eq!(trash.bytes().unwrap(), 7);
-        assert!(trash.slot("pvc-1").unwrap().is_complete(true).unwrap());
+        assert!(trash.slot("pvc-1").unwrap().find(TrashSelector::Last).unwrap().is_some());
     }
 }
