@@ -80,6 +80,7 @@ fn check(before: &DrainProgress, flags: &DrainFlags) -> Result<(), Failure> {
         let pods = abbreviate(&before.empty_dirs);
         refusals.push(format!("these pods would lose their emptyDir data (use --delete-emptydir-data): {pods}"));
     }
+    refusals.extend(before.refusals(!flags.options.keep_volumes, !flags.options.no_replace));
     if refusals.is_empty() {
         return Ok(());
     }
@@ -92,7 +93,12 @@ fn preview(before: &DrainProgress, flags: &DrainFlags) -> Vec<String> {
     } else {
         "would move with its pods, unless it is static or ephemeral"
     };
-    let volumes = before.local_volumes.iter().map(|volume| format!("volume {volume} {action}"));
+    let is_refused = |volume: &str| !flags.options.keep_volumes && before.obstacles.volumes.contains_key(volume);
+    let volumes = before
+        .local_volumes
+        .iter()
+        .filter(|volume| !is_refused(volume))
+        .map(|volume| format!("volume {volume} {action}"));
     let pods = before.remaining.iter().map(|pod| match before.unreplaced.get(pod) {
         _ if before.bare.contains(pod) => format!("pod {pod} would be evicted and not recreated"),
         _ if flags.options.no_replace => format!("pod {pod} would be evicted"),

@@ -30,6 +30,9 @@ pub fn run(flags: &LeaveFlags) -> Result<ExitCode, Failure> {
 
 async fn remove(flags: &LeaveFlags, name: &str) -> Result<(), Failure> {
     drain_and_remove(&NodeEndpoint::Api(Session::open(&flags.client).await?), name, flags).await?;
+    if flags.dry_run {
+        return Ok(());
+    }
     println!("node {name} was removed from the cluster; the other nodes now reject its certificate");
     Ok(())
 }
@@ -38,6 +41,9 @@ fn leave(flags: &LeaveFlags) -> Result<(), Failure> {
     let data = flags.client.data.as_deref().map(|data| data.display().to_string());
     let settings = started::settings(flags.config.as_deref(), data.as_deref())?;
     client::run(drain_and_remove(&NodeEndpoint::Socket(settings.run.clone()), &settings.name, flags))?;
+    if flags.dry_run {
+        return Ok(());
+    }
     println!(
         "node {} has left the cluster; to stop its remaining containers and delete its data and local volumes, run \
          `shoal down --data {} --purge` or `shoal uninstall`",
@@ -49,7 +55,14 @@ fn leave(flags: &LeaveFlags) -> Result<(), Failure> {
 
 async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlags) -> Result<(), Failure> {
     let before = check(endpoint, node).await?;
+    if let Some(before) = before.as_ref().filter(|_| !flags.force) {
+        check_drain(before, node, flags)?;
+    }
     let effects = effects(before.as_ref(), flags);
+    if flags.dry_run {
+        println!("node {node} would be permanently removed from the cluster:\n  - {}", effects.join("\n  - "));
+        return Ok(());
+    }
     flags.confirmation.ask(&format!("Node {node} will be permanently removed from the cluster:"), &effects)?;
     let Some(before) = before else {
         endpoint.remove(node).await?;
@@ -92,6 +105,24 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
         drain.uncordon().await;
     }
     removed
+}
+
+/// Refuses a drain that cannot finish, and the loss of volumes on a node that may only be restarting.
+fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result<(), Failure> {
+    let mut refusals = before.refusals(moves_volumes(before, flags), before.can_replace && !flags.options.no_replace);
+    if before.is_away && !before.local_volumes.is_empty() {
+        refusals.push(format!(
+            "its node process does not respond and may be restarting; start it, so that these volumes can move: {}",
+            abbreviate(&before.local_volumes)
+        ));
+    }
+    if refusals.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "node {node} cannot leave; nothing was changed:\n  {}\n--force skips the drain, and gives up the local volumes",
+        refusals.join("\n  ")
+    )))
 }
 
 fn moves_volumes(before: &DrainProgress, flags: &LeaveFlags) -> bool {

@@ -189,6 +189,10 @@ fn a_worker_drains_itself_within_its_disruption_budgets_and_reports_a_lost_quoru
     let before = pods();
     let refusal = w.local(&["leave", "--timeout", "1s"]).expect_err("the budget allows no eviction");
     assert!(refusal.contains("disruption budget web") && refusal.contains("--force"), "{refusal}");
+    wait_until("the dry run is refused too", PATIENCE, || {
+        same(w.local(&["leave", "--dry-run"]).is_err_and(|why| why.contains("disruption budget web")), true)
+    });
+    assert!(a.shoal(&["leave", "w", "--force", "--dry-run"]).contains("would be permanently removed"));
     assert_eq!(pods(), before, "no pod is lost, not even the bare one");
     assert_eq!(a.kubectl(&["get", "node", "w", "-o=jsonpath={.spec.unschedulable}"]).trim(), "");
 

@@ -133,6 +133,7 @@ fn volume_moves_with_its_pod_and_survives_failures() {
     fs::remove_file(database.path(&w, "hold")).expect("the file");
     database.runs_on(&w, 5);
 
+    restarting_node_cannot_leave(&a, &mut w);
     let mut leave = w.command(env!("CARGO_BIN_EXE_shoal"));
     leave.env_remove("KUBECONFIG").args(["leave", "--yes", "--data"]).arg(&w.data);
     bounded(&mut leave, 2 * PATIENCE).expect("the worker hands its volumes over, without credentials");
@@ -142,6 +143,17 @@ fn volume_moves_with_its_pod_and_survives_failures() {
     assert_eq!((moved.uid(), moved.gid()), (70, 71));
     assert!(fs::read(database.path(&a, "table")).expect("the table") == table);
     assert_eq!(fs::read_link(database.path(&a, "link")).expect("the link"), PathBuf::from("/etc"));
+}
+
+fn restarting_node_cannot_leave(api: &Machine, node: &mut Machine) {
+    let preview = || api.try_shoal(&["leave", "w", "--dry-run"]);
+    let is_refused = |result: Result<String, String>| result.is_err_and(|why| why.contains("may be restarting"));
+    node.terminate_node_process();
+    wait_until("the node is away", PATIENCE, || same(is_refused(preview()), true));
+    assert!(is_refused(api.try_shoal(&["leave", "w"])));
+    node.up(&[]);
+    node.wait_ready();
+    wait_until("its volumes can move", PATIENCE, || same(preview()?.contains("moves to another node"), true));
 }
 
 fn bad_requests_change_nothing(database: &Database<'_>, target: &Machine) {

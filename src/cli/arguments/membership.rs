@@ -87,9 +87,12 @@ pub struct LeaveFlags {
     /// Maximum time for the drain; if pods remain after it, the command fails and the node stays a member
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = drain_timeout)]
     pub timeout: Duration,
-    /// Skip the drain and ignore PodDisruptionBudgets; the quorum is still checked
+    /// Skip the drain, give up the local volumes and ignore PodDisruptionBudgets; the quorum is still checked
     #[arg(long)]
     pub force: bool,
+    /// Run the checks, show what would happen, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
     /// The parts of the drain to skip
     #[command(flatten)]
     pub options: DrainOptions,

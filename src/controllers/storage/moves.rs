@@ -4,10 +4,12 @@
 //! - `stored`: the annotations of one PersistentVolume.
 //! - `start`: accepts or refuses a request.
 //! - `users`, `fit`, `budgets`: the pods of the volumes, the nodes that can run them, and their PodDisruptionBudgets.
+//! - `preflight`: the same checks for a whole node, before its drain.
 //! - `status`: the view and the requests of clients.
 
 mod budgets;
 mod fit;
+pub mod preflight;
 mod start;
 pub mod status;
 mod stored;

@@ -116,12 +116,39 @@ pub struct DrainProgress {
     pub stuck: Vec<String>,
     /// Why the eviction of a pod was refused, by pod.
     pub blocked: BTreeMap<String, String>,
-    /// Bound PersistentVolumes whose only copy is on the node, with their claims.
+    /// Bound or retained PersistentVolumes whose only copy is on the node, with their claims.
     pub local_volumes: Vec<String>,
     /// The VolumeSnapshots whose data is on the node, as `namespace/name`.
     pub volume_snapshots: Vec<String>,
     /// After [`DrainStep::Volumes`]: the local volumes that are on the node or leaving it.
     pub volumes: Vec<LocalVolumeStatus>,
+    /// After `Check` or `Inspect` of a live node. Older nodes drop the field.
+    pub obstacles: DrainObstacles,
+}
+
+/// The reasons why a drain would fail, however long it waited.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DrainObstacles {
+    /// Why a local volume cannot move, by volume.
+    pub volumes: BTreeMap<String, String>,
+    /// The PodDisruptionBudget that never allows an eviction without a replacement, by pod.
+    pub budgets: BTreeMap<String, String>,
+}
+
+impl DrainProgress {
+    /// Describes the obstacles that apply to a drain with these options.
+    pub fn refusals(&self, moves_volumes: bool, replaces_pods: bool) -> Vec<String> {
+        let volumes = self.obstacles.volumes.iter().filter(|_| moves_volumes);
+        let volumes = volumes
+            .map(|(volume, why)| format!("volume {volume} cannot move (--keep-volumes leaves it on the node): {why}"));
+        let pods =
+            self.obstacles.budgets.iter().filter(|(pod, _)| !replaces_pods || self.unreplaced.contains_key(*pod));
+        let pods = pods.map(|(pod, budget)| {
+            format!("pod {pod} cannot be evicted: the disruption budget {budget} never allows it")
+        });
+        volumes.chain(pods).collect()
+    }
 }
 
 /// Checks that the cluster has a live majority of voters before and after `node` is removed.
@@ -178,6 +205,16 @@ pub fn due_evictions<'a>(remaining: &[&'a Object]) -> Vec<&'a Object> {
 
 /// Describes `volume` if it is bound and its data is on `node` only.
 pub fn bound_local_volume(volume: &PersistentVolume, node: &str) -> Option<String> {
+    local_volume(volume, node, "Bound")
+}
+
+/// Describes `volume` if it has outlived its claim under the policy `Retain`, and its data is on `node` only.
+pub fn retained_local_volume(volume: &PersistentVolume, node: &str) -> Option<String> {
+    let is_retained = volume.spec.as_ref()?.persistent_volume_reclaim_policy.as_deref() == Some("Retain");
+    local_volume(volume, node, "Released").filter(|_| is_retained)
+}
+
+fn local_volume(volume: &PersistentVolume, node: &str, phase: &str) -> Option<String> {
     let spec = volume.spec.as_ref()?;
     let terms = spec.node_affinity.iter().filter_map(|affinity| affinity.required.as_ref());
     let terms = terms.flat_map(|required| &required.node_selector_terms);
@@ -185,8 +222,8 @@ pub fn bound_local_volume(volume: &PersistentVolume, node: &str) -> Option<Strin
     let mut allowed = requirements.filter(|one| one.operator == "In").flat_map(|one| one.values.iter().flatten());
     let is_on_a_disk = spec.local.is_some() || spec.host_path.is_some();
     let is_here = local::home(spec) == Some(node) || (is_on_a_disk && allowed.any(|value| value == node));
-    let is_bound = volume.status.as_ref()?.phase.as_deref() == Some("Bound");
-    let claim = spec.claim_ref.as_ref().filter(|_| is_here && is_bound)?;
+    let has_phase = volume.status.as_ref()?.phase.as_deref() == Some(phase);
+    let claim = spec.claim_ref.as_ref().filter(|_| is_here && has_phase)?;
     Some(format!("{} (claim {}/{})", volume.metadata.name.as_ref()?, claim.namespace.as_ref()?, claim.name.as_ref()?))
 }
 
@@ -301,8 +338,11 @@ mod tests {
             (json!({ "local": { "path": "/d" }, "nodeAffinity": affinity }), "Bound", "a", true),
         ] {
             spec["claimRef"] = json!({ "namespace": "default", "name": "data" });
+            spec["persistentVolumeReclaimPolicy"] = "Retain".into();
             let body = json!({ "metadata": { "name": "pv" }, "spec": spec, "status": { "phase": phase } });
-            let found = bound_local_volume(&serde_json::from_value(body).unwrap(), node);
+            let volume: PersistentVolume = serde_json::from_value(body).unwrap();
+            assert_eq!(retained_local_volume(&volume, node).is_some(), phase == "Released");
+            let found = bound_local_volume(&volume, node);
             assert_eq!(found.as_deref(), is_named.then_some("pv (claim default/data)"), "{spec} {phase} {node}");
         }
     }

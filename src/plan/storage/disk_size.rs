@@ -25,7 +25,8 @@ pub fn check(size: Quantity, node: &Object) -> Result<(), String> {
     }
 }
 
-fn disk_size(node: &Object) -> Option<Quantity> {
+/// The size of the disk; `None` if the node reports none.
+pub fn disk_size(node: &Object) -> Option<Quantity> {
     let annotated = node.meta.annotations.as_ref().and_then(|all| Quantity::parse(all.get(DISK_BYTES)?));
     let reported = || {
         let node = node.view::<Node>().ok()?;

@@ -2,6 +2,7 @@
 //! administrator credentials can drain itself. The client repeats them and enforces the timeout.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -18,8 +19,9 @@ use shoal_model::{CollectTree as _, NodeId, ObjectKey, Scope};
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::removal::{self, DrainProgress, DrainStep};
 use shoal_plan::storage::volume_snapshot::{SNAPSHOT_CONTENTS, SnapshotContent};
-use shoal_plan::{Command, Snapshot, replacement};
-use shoal_store::level;
+use shoal_plan::{Command, replacement};
+use shoal_store::{Store, level};
+use shoal_view::Stored as _;
 
 /// Evictions that are in progress at a time.
 const MAX_CONCURRENT_EVICTIONS: usize = 16;
@@ -51,10 +53,14 @@ impl AuthorityService {
         match step {
             DrainStep::Check | DrainStep::Inspect => {
                 progress.local_volumes = self.local_volumes(node)?;
+                progress.local_volumes.extend(self.describe_volumes(node, removal::retained_local_volume)?);
+                if progress.is_live {
+                    progress.obstacles = super::evacuation::obstacles(&self.store, &self.cache.snapshot(), node).await;
+                }
                 progress.volume_snapshots = self.volume_snapshots(node)?;
                 let snapshot = self.cache.snapshot();
                 for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
-                    describe(pod, Some(&snapshot), &mut progress);
+                    describe(pod, Some(&self.store), &mut progress);
                 }
             }
             DrainStep::Evict { since } | DrainStep::Replace { since } if progress.is_live => {
@@ -90,7 +96,7 @@ impl AuthorityService {
         let pods: Vec<&Object> =
             pods.iter().map(|pod| &**pod).filter(|pod| removal::is_drained(pod) && existed(pod)).collect();
         for pod in &pods {
-            describe(pod, replace_first.then(|| self.cache.snapshot()).as_deref(), progress);
+            describe(pod, replace_first.then_some(&self.store), progress);
         }
         let due = removal::due_evictions(&pods);
         let evictions: Vec<_> = due.into_iter().map(|pod| self.evict(pod, replace_first)).collect();
@@ -116,22 +122,31 @@ impl AuthorityService {
     }
 
     pub(super) fn local_volumes(&self, node: &NodeId) -> Result<Vec<String>, Status> {
+        self.describe_volumes(node, removal::bound_local_volume)
+    }
+
+    fn describe_volumes(
+        &self,
+        node: &NodeId,
+        select: fn(&PersistentVolume, &str) -> Option<String>,
+    ) -> Result<Vec<String>, Status> {
         let listed = self.store.list(&Scope::resource(id::PERSISTENT_VOLUMES, None), None, None, 0);
         let records = listed.map_err(|error| Status::internal(error.to_string()))?.records;
         let volumes =
             records.iter().filter_map(|record| serde_json::from_slice::<PersistentVolume>(&record.value).ok());
-        Ok(volumes.filter_map(|volume| removal::bound_local_volume(&volume, &node.0)).collect())
+        Ok(volumes.filter_map(|volume| select(&volume, &node.0)).collect())
     }
 }
 
-/// Lists a remaining pod in `progress`. With a snapshot, also reports why the pod cannot be replaced first.
-fn describe(pod: &Object, snapshot: Option<&Snapshot>, progress: &mut DrainProgress) {
+/// Lists a remaining pod in `progress`. With a store, also reports why the pod cannot be replaced first. The cache
+/// would lack Deployments if their controller runs on another node.
+fn describe(pod: &Object, store: Option<&Store>, progress: &mut DrainProgress) {
     progress.remaining.push(name(pod));
     progress.bare.extend(removal::is_bare(pod).then(|| name(pod)));
     progress.empty_dirs.extend(removal::has_empty_dir(pod).then(|| name(pod)));
     progress.stuck.extend(replacement::is_stuck(pod).then(|| name(pod)));
-    if let Some(snapshot) = snapshot.filter(|_| !pod.is_terminating())
-        && let Err(obstacle) = replacement::check(pod, &|key| snapshot.get(key).cloned())
+    if let Some(store) = store.filter(|_| !pod.is_terminating())
+        && let Err(obstacle) = replacement::check(pod, &|key| Some(Arc::new(store.get(key)?.object())))
     {
         progress.unreplaced.insert(name(pod), obstacle.to_string());
     }

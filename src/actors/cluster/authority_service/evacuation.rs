@@ -1,16 +1,51 @@
-//! The step of a drain that requests, reports and cancels the moves of a node's local volumes.
+//! The steps of a drain that check, request, report and cancel the moves of a node's local volumes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use crate::cluster::cluster_config::ClusterConfig;
-use shoal_controllers::storage::moves::status;
+use shoal_controllers::storage::PersistentVolumes;
+use shoal_controllers::storage::moves::{preflight, status};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_model::{ObjectKey, Scope};
+use shoal_model::{NodeId, ObjectKey, Scope};
+use shoal_plan::cluster::removal::DrainObstacles;
 use shoal_plan::storage::moves::{EvacuationStep, LocalVolumeStatus};
+use shoal_plan::{Controller as _, Snapshot};
 use shoal_store::Store;
 use shoal_view::Stored as _;
+use shoal_world::task::spawn_blocking;
 
 /// How often the request for one volume is repeated if that volume changes meanwhile.
 const MAX_CONFLICTS: u32 = 5;
+/// Time for the checks before a drain; less than the caller waits.
+const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs the checks before a drain. If they do not finish, there is no obstacle: a forced removal must stay possible,
+/// and each move and eviction is checked again.
+pub(super) async fn obstacles(store: &Store, cached: &Snapshot, node: &NodeId) -> DrainObstacles {
+    let store = store.clone();
+    let name = node.0.clone();
+    let mut snapshot = cached.clone();
+    let check = spawn_blocking(move || {
+        // The cache lacks the resources of the volume controller if that runs on another node.
+        for selection in PersistentVolumes.follows().selections()? {
+            if snapshot.list(selection.resource, None).next().is_none() {
+                for record in store.list(&Scope::resource(selection.resource, None), None, None, 0).ok()?.records {
+                    snapshot.put(Arc::new(record.object()));
+                }
+            }
+        }
+        Some(preflight::obstacles(&name, &snapshot))
+    });
+    let Ok(Ok(Some(obstacles))) = timeout(PREFLIGHT_TIMEOUT, check).await else {
+        tracing::warn!(%node, "failed to check the volumes and PodDisruptionBudgets before a drain");
+        return DrainObstacles::default();
+    };
+    obstacles
+}
 
 /// Returns the volumes that are on `node` or leaving it, as they were before the step.
 pub(super) async fn step(

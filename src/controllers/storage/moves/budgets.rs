@@ -18,18 +18,37 @@ struct Charge<'s> {
     pods: Vec<&'s str>,
 }
 
+impl Charge<'_> {
+    fn is_current(&self) -> bool {
+        self.status.observed_generation >= self.budget.meta.generation
+    }
+
+    fn is_allowed(&self) -> bool {
+        self.is_current() && self.status.disruptions_allowed.unwrap_or(0) >= write::counter(self.pods.len())
+    }
+
+    fn is_never_allowed(&self) -> bool {
+        let at_best = self.status.expected_pods.unwrap_or(0) - self.status.desired_healthy.unwrap_or(0);
+        self.is_current() && !self.is_allowed() && at_best < write::counter(self.pods.len())
+    }
+}
+
+/// The name of a budget that never allows the eviction of `pod`. A budget with an owner does not count, because
+/// database operators react to the cordon with a switchover.
+pub(super) fn blocking(pod: &Arc<Object>, snapshot: &Snapshot) -> Option<String> {
+    let is_unowned = |budget: &Object| budget.meta.owner_references.iter().flatten().next().is_none();
+    let all = charges(&[pod], snapshot);
+    let charge = all.iter().find(|charge| charge.is_never_allowed() && is_unowned(charge.budget))?;
+    Some(charge.budget.key.name.to_string())
+}
+
 /// Refuses if a budget would forbid the stop even with all of its pods healthy.
 pub(super) fn clearance(pods: &[&Arc<Object>], snapshot: &Snapshot) -> StopClearance {
     let mut clearance = StopClearance::Granted;
-    for Charge { budget, status, pods } in charges(pods, snapshot) {
+    for charge in charges(pods, snapshot).iter().filter(|charge| !charge.is_allowed()) {
+        let Charge { budget, pods, .. } = charge;
         let name = format!("PodDisruptionBudget {}/{}", budget.key.namespace, budget.key.name);
-        let needed = write::counter(pods.len());
-        let is_current = status.observed_generation >= budget.meta.generation;
-        let at_best = status.expected_pods.unwrap_or(0) - status.desired_healthy.unwrap_or(0);
-        if is_current && status.disruptions_allowed.unwrap_or(0) >= needed {
-            continue;
-        }
-        if is_current && at_best < needed {
+        if charge.is_never_allowed() {
             let pods = pods.join(", ");
             return StopClearance::Refused(format!(
                 "{name} never allows pod {pods} to stop; change it, or run `shoal volume move --ignore-budgets`"

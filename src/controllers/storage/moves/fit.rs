@@ -1,17 +1,19 @@
 //! Asks the scheduler on which node the pods of a move could run, if their volumes were there.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
 
+use super::stored;
 use crate::scheduler::explain::{Explanation, explain};
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::cluster::taints::taints;
 use shoal_plan::storage::moves::{RECORD, relocate};
-use shoal_plan::storage::volumes;
+use shoal_plan::storage::{VolumeFacts, disk_size, volumes};
 use shoal_plan::{Snapshot, readiness, write};
 use shoal_procedure::volume_move::coordinator::MoveNodeState;
 
@@ -40,13 +42,24 @@ impl<'s> PodFit<'s> {
         Ok(Self { cluster, volumes, pods: replacements })
     }
 
-    /// Why the pods cannot all run on `node`.
+    /// Why the volumes and their pods do not all fit on `node`.
     pub fn check(&self, node: &str) -> Result<(), String> {
+        self.place(node).map(drop)
+    }
+
+    /// The cluster after a move to `node`.
+    pub fn place(&self, node: &str) -> Result<Snapshot, String> {
         match node_state(node, &self.cluster) {
             MoveNodeState::Removed => return Err(format!("node {node} does not exist")),
             MoveNodeState::NotReady => return Err(format!("node {node} is not ready")),
             MoveNodeState::Ready if is_cordoned(node, &self.cluster) => return Err(format!("node {node} is cordoned")),
             MoveNodeState::Ready => {}
+        }
+        let largest = self.volumes.iter().filter_map(|volume| VolumeFacts::of(volume).ok());
+        let largest = largest.max_by_key(|facts| stored::size_bytes(facts));
+        if let Some((largest, target)) = largest.zip(self.cluster.get(&ObjectKey::new(id::NODES, "", node))) {
+            let too_small = |why| format!("the target has no space for the copy: {why}");
+            disk_size::check(largest.size, target).map_err(too_small)?;
         }
         let mut cluster = self.with_volumes(|volume| relocate(volume, node))?;
         for (key, pod) in &self.pods {
@@ -59,10 +72,11 @@ impl<'s> PodFit<'s> {
             write::set_at(&mut placed, &["spec", "nodeName"], node);
             cluster.put(object(key, &placed));
         }
-        Ok(())
+        Ok(cluster)
     }
 
-    /// The best node other than `source`. The target of a move that has failed, `failed`, comes last.
+    /// The best node other than `source`, preferably with unclaimed disk space for the volumes.
+    /// The target of a move that has failed, `failed`, comes last.
     pub fn choose(&self, source: &str, failed: Option<&str>) -> Result<String, String> {
         let (mut candidates, mut why) = match self.pods.first() {
             Some((key, pod)) => {
@@ -76,7 +90,9 @@ impl<'s> PodFit<'s> {
             None => (self.untainted_nodes(), "no other node is ready and schedulable".to_owned()),
         };
         candidates.retain(|node| node != source);
-        candidates.shared_sort_by_key(|node| Some(node.as_str()) == failed);
+        let shortfalls = self.shortfalls();
+        candidates
+            .shared_sort_by_key(|node| (Some(node.as_str()) == failed, shortfalls.get(node).copied().unwrap_or(0)));
         for node in candidates.into_iter().take(MAX_CANDIDATES) {
             match self.check(&node) {
                 Ok(()) => return Ok(node),
@@ -84,6 +100,24 @@ impl<'s> PodFit<'s> {
             }
         }
         Err(why)
+    }
+
+    /// For each node, the bytes by which the sizes of its volumes would exceed its disk after the move.
+    fn shortfalls(&self) -> BTreeMap<String, u64> {
+        let moved = self.volumes.iter().filter_map(|volume| VolumeFacts::of(volume).ok());
+        let moved = moved.map(|facts| stored::size_bytes(&facts)).fold(0, u64::saturating_add);
+        let mut claimed: BTreeMap<String, u64> = BTreeMap::new();
+        for volume in volumes(&self.cluster) {
+            let Some(home) = volume.home.clone() else { continue };
+            let bytes = claimed.entry(home).or_insert(moved);
+            *bytes = bytes.saturating_add(stored::size_bytes(&volume));
+        }
+        for node in self.cluster.list(id::NODES, None) {
+            let disk = disk_size::disk_size(node).and_then(|size| u64::try_from(size.units()).ok());
+            let bytes = claimed.entry(node.key.name.to_string()).or_insert(moved);
+            *bytes = bytes.saturating_sub(disk.unwrap_or(u64::MAX));
+        }
+        claimed
     }
 
     /// Sorted by their number of local volumes.

@@ -81,16 +81,24 @@ pub(super) fn check_unchanged(group: &[&Arc<Object>], record: &MoveRecord, snaps
 }
 
 /// Whether the volume has lost its claim and is about to be deleted, if that claim does not exist.
-pub(super) fn is_doomed(volume: &VolumeFacts) -> bool {
+fn is_doomed(volume: &VolumeFacts) -> bool {
     volume.reclaim == "Delete" && volume.claim.as_ref().is_some_and(|(_, uid)| !uid.is_empty())
 }
 
-pub(super) fn is_ephemeral(claim: &Object) -> bool {
+/// Whether the volume's data outlasts its pod. `claim` is the object with the name that the volume refers to.
+pub(super) fn is_worth_moving(volume: &VolumeFacts, claim: Option<&Object>) -> bool {
+    match claim {
+        Some(claim) if volume.is_bound_to(claim) => !is_ephemeral(claim),
+        _ => !is_doomed(volume),
+    }
+}
+
+fn is_ephemeral(claim: &Object) -> bool {
     owner::controller_key(claim, id::PODS).is_some()
 }
 
 /// Completes `record`. `wish` is the requested node, and the target of the last move if that failed.
-fn accept(
+pub(super) fn accept(
     record: &mut MoveRecord,
     group: &[&Arc<Object>],
     wish: (Option<String>, Option<&str>),

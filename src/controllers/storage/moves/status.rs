@@ -45,10 +45,8 @@ pub fn evacuate(
     let stored = StoredMove::of(volume);
     let is_here = facts.home.as_deref() == Some(node);
     let is_leaving = stored.record.as_ref().is_some_and(|record| record.phase.is_active() && record.source == node);
-    let is_worth_moving = || match stored::claim_key(volume).and_then(|key| get(&key)) {
-        Some(claim) if facts.is_bound_to(&claim) => !start::is_ephemeral(&claim),
-        _ => !start::is_doomed(&facts),
-    };
+    let is_worth_moving =
+        || start::is_worth_moving(&facts, stored::claim_key(volume).and_then(|key| get(&key)).as_ref());
     let status = (is_leaving || is_here && is_worth_moving()).then(|| status(volume)).flatten()?;
     let ignore_budgets = step == EvacuationStep::StartIgnoringBudgets;
     let request = match (step, is_here, status.state == MoveState::Moving) {

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::preflight::obstacles;
 use super::status::{evacuate, status};
 use super::stored::{self, StoredMove};
 use crate::scheduler::Scheduler;
@@ -10,6 +11,7 @@ use crate::tests::{TestCluster, node, pod};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
+use shoal_plan::storage::disk_size::DISK_BYTES;
 use shoal_plan::storage::local;
 use shoal_plan::storage::moves::{self, EvacuationStep, MoveState};
 use shoal_procedure::volume_move::record::{MoveProgress, MoveReport};
@@ -220,4 +222,42 @@ fn move_of_all_volumes_of_a_node_takes_one_group_at_a_time() {
     settle(&mut cluster);
     let is_copying = ["x", "y", "z"].map(|name| state(&cluster, name).2.starts_with("copying"));
     assert_eq!(is_copying, [true, false, true]);
+}
+
+#[test]
+fn move_refuses_a_small_disk_and_prefers_unclaimed_space() {
+    for (small, large) in [("b", "c"), ("c", "b")] {
+        let mut cluster = cluster(&["x", "y"], &[user("p", &["x", "y"])]);
+        let key = ObjectKey::new(id::NODES, "", small);
+        cluster.edit(&key, |node| node["metadata"]["annotations"][DISK_BYTES] = "266Mi".into());
+        request(&mut cluster, "x", Some(small));
+        assert!(state(&cluster, "x").2.contains("exceed the size of the data disk"));
+        cluster.edit(&key, |node| node["metadata"]["annotations"][DISK_BYTES] = "1500Mi".into());
+        request(&mut cluster, "y", None);
+        assert_eq!(state(&cluster, "y").2, format!("copying to node {large}"));
+    }
+}
+
+#[test]
+fn drain_preflight_gives_the_refusal_of_the_move() {
+    let mut cluster = cluster(&["x", "y"], &[user("p", &["x"])]);
+    cluster.put(budget(0, 2));
+    assert_eq!(obstacles("a", &cluster.snapshot), Default::default(), "this budget only delays the drain");
+    cluster.put(budget(0, 1));
+    let found = obstacles("a", &cluster.snapshot);
+    request(&mut cluster, "x", None);
+    assert_eq!(found.volumes.len(), 1);
+    assert_eq!(found.volumes["x (claim default/x)"], state(&cluster, "x").2);
+    assert_eq!(found.budgets["default/p"], "db");
+}
+
+#[test]
+fn drain_preflight_counts_the_capacity_that_earlier_moves_take() {
+    let pods = ["x", "y", "z"].map(|name| {
+        let mut pod = user(name, &[name]);
+        pod["spec"]["containers"][0]["resources"] = json!({ "requests": { "cpu": "3" } });
+        pod
+    });
+    let found = obstacles("a", &cluster(&["x", "y", "z"], &pods).snapshot).volumes;
+    assert!(found.len() == 1 && found["z (claim default/z)"].contains("fits on no other node"), "{found:?}");
 }
