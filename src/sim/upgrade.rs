@@ -16,7 +16,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::run::{Breach, TAIL};
 use machine::{CRASHING, ModelNode, UNHEALTHY};
 use shoal_procedure::upgrade::node::{
-    BinaryInfo, NodeActivity, ObservedCluster, ObservedNode, UpgradeCommand, UpgradeRole,
+    BinaryInfo, NodeActivity, ObservedCluster, ObservedNode, TestPodState, UpgradeCommand, UpgradeRole,
 };
 use shoal_procedure::upgrade::operation::{
     Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase,
@@ -220,6 +220,9 @@ impl<'a> ModelCluster<'a> {
         self.healthy_since = is_healthy.then(|| self.healthy_since.unwrap_or(self.now));
         cluster.healthy_for = Duration::from_secs(self.now - self.healthy_since.unwrap_or(self.now));
         cluster.stalled_for = Duration::from_secs(self.now - self.progress_at);
+        // Before a restart, the leader has to wait for the test pod in half of the steps.
+        cluster.test_pod =
+            if is_healthy || self.now.is_multiple_of(2) { TestPodState::Succeeded } else { TestPodState::Absent };
         match faults::plan(self.planted, operation, cluster) {
             None | Some(UpgradeAction::Wait(_)) => {}
             Some(UpgradeAction::Send(commands)) => {

@@ -50,6 +50,9 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
     wait_healthy(&a);
     refused(&a, &[text(&crashing), "--health-timeout", "4m"], "raise `control.restart_grace` to 270s");
 
+    upgrade(&b, &[text(&crashing), "--dry-run"]).expect("it crashes only as a node");
+    assert!(status(&b).expect("a status")["operation"].is_null());
+
     let clients = Clients::start(&[&a, &b, &c]);
     // The copy is large, so only the worker has to fetch it.
     for voter in [&a, &b, &c] {
@@ -57,7 +60,12 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
         fs::create_dir_all(&directory).expect("a directory");
         fs::hard_link(&new, directory.join("shoal")).expect("a link");
     }
+    a.kubectl(&["cordon", "w"]);
     upgrade(&b, &[text(&new), "--sha256", &new_checksum]).expect("an upgrade");
+    assert!([&a, &b, &c].iter().all(|voter| !voter.whole_log().contains("the health gate skips the test pod")));
+    wait_until("the test pod is deleted", PATIENCE, || {
+        same(a.try_kubectl(&["get", "pods", "-n", "kube-system", "-o=name"])?.contains("shoal-upgrade-test"), false)
+    });
     assert_eq!(binaries(&a), [&*new_checksum; 4]);
     let order = restart_order(&[&a, &b, &c, &worker]);
     assert_eq!((order.len(), &*order[0]), (4, "w"), "{order:?}");
@@ -92,6 +100,7 @@ fn upgrade_returns_from_a_bad_binary_and_keeps_containers() {
     let hanging = fake_release(files.path(), "hanging", &["-DACTION=pause()"]);
 
     refused(&node, &[text(&crashing)], "crashed with SIGABRT; the node returned");
+    assert!(node.whole_log().contains("the health gate requires a test pod"), "{}", node.log());
     wait_healthy(&node);
     refused(&node, &[text(&hanging), "--health-timeout", "3s"], "did not become healthy within 3s");
     wait_healthy(&node);
@@ -118,6 +127,10 @@ fn upgrade_refuses_bad_input_before_any_restart() {
     node.set("SHOAL_UPGRADE_PUBLIC_KEYS", &STANDARD.encode([&b"Ed"[..], KEY_ID, key.public_key_raw()].concat()));
     node.up(&[]);
     node.wait_usable();
+    let refused = |node: &Machine, arguments: &[&str], reason: &str| {
+        refused(node, &[arguments, &["--dry-run"]].concat(), reason);
+        refused(node, arguments, reason);
+    };
     let older = fake_release(files.path(), "older", &["-DACTION=abort()", "-DLEVEL=6"]);
     let altered = |name: &str, change: fn(&mut Vec<u8>)| {
         let mut bytes = fs::read(&older).expect("the binary");

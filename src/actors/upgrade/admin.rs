@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::node::UpgradeNode;
 use super::record::StoredOperation;
-use shoal_api::handlers::cluster_admin::upgrade::{UpgradeAdmin, UpgradeRequest};
+use shoal_api::handlers::cluster_admin::upgrade::{UpgradeAdmin, UpgradeDryRun, UpgradeRequest};
 use shoal_kube::status::{Reason, Status};
 use shoal_procedure::upgrade::node::UpgradeStatus;
 use shoal_procedure::upgrade::operation::{Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation};
@@ -17,8 +17,12 @@ use shoal_store::level;
 impl UpgradeAdmin for UpgradeNode {
     /// Reads the local replica, so that it responds without a quorum.
     async fn status(&self) -> Result<UpgradeStatus, Status> {
-        let operation = StoredOperation::read(&self.peers.store).operation?;
-        let cluster = self.peers.observe().await;
+        let stored = StoredOperation::read(&self.peers.store);
+        let operation = stored.operation?;
+        let mut cluster = self.peers.observe().await;
+        if operation.as_ref().is_some_and(UpgradeOperation::is_running) {
+            self.peers.observe_objects(stored.revision, &mut cluster);
+        }
         let waiting_for = match operation.as_ref().and_then(|operation| planner::next(operation, &cluster)) {
             Some(UpgradeAction::Wait(reason)) => Some(reason),
             _ => None,
@@ -53,27 +57,70 @@ impl UpgradeAdmin for UpgradeNode {
     }
 
     async fn begin(&self, request: UpgradeRequest) -> Result<UpgradeOperation, Status> {
-        let UpgradeRequest { mut goal, gate, user } = request;
         let store = &self.peers.store;
-        if let UpgradeGoal::Upgrade(UpgradeOffer { uploaded_to, .. }) = &mut goal {
-            *uploaded_to = self.peers.mesh.me().to_string();
-            check_cluster(self, gate).map_err(|reason| refusal("upgrade", &reason))?;
-        }
         let stored = StoredOperation::read_current(store).await?;
         let latest = stored.operation.clone().ok().flatten();
-        if let Some(running) = latest.as_ref().filter(|latest| latest.is_running() && latest.goal.is_same(&goal)) {
+        let operation = propose(self, request, latest.as_ref())?;
+        if let Some(running) = find_same(latest.as_ref(), &operation.goal) {
             return Ok(running.clone());
         }
         let cluster = self.peers.observe().await;
-        rules::admit(&goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
-        // The time keeps IDs unique among nodes that outlive the record, as in a recovery.
-        let now = self.world.clock.now();
-        let id = latest.map_or(0, |latest| latest.id + 1).max(u64::try_from(now.0).unwrap_or(0));
-        let operation = UpgradeOperation::new(id, goal, gate, user, now.rfc3339());
+        let goal = &operation.goal;
+        rules::admit(goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
         stored.replace(store, &operation).await?;
         tracing::info!(goal = ?operation.goal, user = operation.user, "started an upgrade operation");
         Ok(operation)
     }
+
+    /// The operation is never stored, so no leader can restart a node for it.
+    async fn dry_run(&self, request: UpgradeRequest, id: Option<u64>) -> Result<UpgradeDryRun, Status> {
+        let latest = StoredOperation::read_current(&self.peers.store).await?.operation.ok().flatten();
+        let mut operation = propose(self, request, latest.as_ref())?;
+        // Nodes report only their failure with the highest ID, so a dry run must stay below later operations.
+        let now = u64::try_from(self.world.clock.now().0).unwrap_or(0);
+        operation.id = id.unwrap_or(now).min(now);
+        let goal = &operation.goal;
+        if find_same(latest.as_ref(), goal).is_some() {
+            return Ok(UpgradeDryRun { id: operation.id, waiting_for: None });
+        }
+        let cluster = self.peers.observe().await;
+        // Like a real upgrade, it waits for a node that becomes unhealthy after the start.
+        if id.is_none() || latest.as_ref().is_some_and(UpgradeOperation::is_running) {
+            rules::admit(goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
+        }
+        let waiting_for = match planner::preflight(&operation, &cluster) {
+            Some(UpgradeAction::Record(stopped)) => return Err(refusal(goal.name(), &stopped.message)),
+            Some(UpgradeAction::Send(commands)) => {
+                self.peers.send(commands).await;
+                Some(planner::DISTRIBUTING.to_owned())
+            }
+            Some(UpgradeAction::Wait(reason)) => Some(reason),
+            Some(UpgradeAction::RaiseLevel) | None => None,
+        };
+        Ok(UpgradeDryRun { id: operation.id, waiting_for })
+    }
+}
+
+/// The operation that would follow `latest`.
+fn propose(
+    node: &UpgradeNode,
+    request: UpgradeRequest,
+    latest: Option<&UpgradeOperation>,
+) -> Result<UpgradeOperation, Status> {
+    let UpgradeRequest { mut goal, gate, user } = request;
+    if let UpgradeGoal::Upgrade(UpgradeOffer { uploaded_to, .. }) = &mut goal {
+        *uploaded_to = node.peers.mesh.me().to_string();
+        check_cluster(node, gate).map_err(|reason| refusal("upgrade", &reason))?;
+    }
+    // The time keeps IDs unique among nodes that outlive the record, as in a recovery.
+    let now = node.world.clock.now();
+    let id = latest.map_or(0, |latest| latest.id + 1).max(u64::try_from(now.0).unwrap_or(0));
+    Ok(UpgradeOperation::new(id, goal, gate, user, now.rfc3339()))
+}
+
+/// The running operation, if a request for `goal` joins it.
+fn find_same<'a>(latest: Option<&'a UpgradeOperation>, goal: &UpgradeGoal) -> Option<&'a UpgradeOperation> {
+    latest.filter(|latest| latest.is_running() && latest.goal.is_same(goal))
 }
 
 /// The conditions for an upgrade that do not depend on the nodes' reports.

@@ -13,20 +13,19 @@ use super::directory::{self, BinarySelection, InstalledBinary, UpgradeDirectory}
 use super::protocol::{UpgradeCalls, UpgradePeers};
 use super::record::StoredOperation;
 use super::{transfer, verify};
+use crate::cluster::cluster_config::ClusterConfig;
+use crate::cluster::volume_jobs::VolumeJobs;
 use crate::node::restart::{Restart, Restarts};
 use crate::service::Service as Task;
 use crate::settings::{LiveSettings, NodeSettings};
 use crate::supervisor::Child;
 use shoal_api::handlers::health::tasks;
 use shoal_mesh::address::Rejection;
-use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Handler, Protocol as _};
 use shoal_model::NodeId;
 use shoal_procedure::upgrade::node::{BinaryInfo, NodeActivity, NodeFailure, NodeUpgradeReport, UpgradeCommand};
 use shoal_procedure::upgrade::operation::{Checksum, MAX_BINARY_BYTES, UpgradeOffer};
 use shoal_procedure::upgrade::planner;
-use shoal_store::Store;
-use shoal_view::ObjectCache;
 use shoal_world::World;
 use shoal_world::task::spawn_blocking;
 
@@ -41,6 +40,8 @@ pub struct UpgradeNode {
     pub(super) settings: LiveSettings,
     pub(super) directory: UpgradeDirectory,
     pub(super) world: World,
+    pub(super) writer: ClusterConfig,
+    volume_jobs: VolumeJobs,
     restarts: Restarts,
     state: Mutex<NodeMemory>,
     has_job: Notify,
@@ -61,6 +62,8 @@ struct NodeFiles {
     running: BinaryInfo,
     /// The trial or the selection under which it runs.
     selection: Option<BinarySelection>,
+    /// The selected binary, if it is not the running one and no trial runs.
+    next_start: Option<BinaryInfo>,
     activity: NodeActivity,
     failure: Option<NodeFailure>,
 }
@@ -68,14 +71,13 @@ struct NodeFiles {
 impl UpgradeNode {
     /// Creates the state, and exports the mesh handlers.
     pub fn serve(
-        mesh: &Mesh,
-        store: &Store,
-        cache: &Arc<ObjectCache>,
+        peers: UpgradePeers,
+        writer: ClusterConfig,
+        volume_jobs: VolumeJobs,
         settings: &NodeSettings,
         restarts: &Restarts,
         world: &World,
     ) -> Arc<Self> {
-        let peers = UpgradePeers { mesh: mesh.clone(), store: store.clone(), cache: cache.clone() };
         let directory = UpgradeDirectory::new(&settings.data);
         transfer::serve(&peers.mesh, directory.clone());
         let node = Arc::new(Self {
@@ -83,6 +85,8 @@ impl UpgradeNode {
             settings: settings.live(),
             directory,
             world: world.clone(),
+            writer,
+            volume_jobs,
             restarts: restarts.clone(),
             state: Mutex::default(),
             has_job: Notify::new(),
@@ -277,6 +281,8 @@ impl UpgradeNode {
             prepared: state.prepared.map(|(operation, _)| operation),
             failure: state.failure.into_iter().chain(files.failure).max_by_key(|failure| failure.operation),
             has_quorum,
+            next_start: files.next_start,
+            has_volume_job: self.volume_jobs.is_busy(),
             finalizes_in_seconds: state.finalizes_at.map(|at| at.saturating_duration_since(Instant::now()).as_secs()),
         })
     }
@@ -339,9 +345,13 @@ fn read_files(directory: &UpgradeDirectory) -> io::Result<NodeFiles> {
     let running = verify::own_binary()?;
     let is_running = |selection: &BinarySelection| selection.current.sha256 == running.sha256;
     let trial = directory.trial()?.filter(is_running);
-    let selected = directory.selected()?.filter(is_running);
+    let mut selected = directory.selected()?;
+    let other = selected.take_if(|selection| !is_running(selection));
     let failed = directory.failed();
     let is_abandoned = selected.is_none() && failed.as_ref().is_some_and(|(failed, _)| is_running(failed));
+    // The installed binary also runs if the selected one cannot be executed, which a restart does not change.
+    let other = other.filter(|other| trial.is_none() && (is_abandoned || other.installed.sha256 != running.sha256));
+    let next_start = other.map(|selection| selection.current);
     let activity = match trial {
         Some(_) => NodeActivity::OnTrial,
         None if is_abandoned && directory::guard_pid().is_some() => NodeActivity::Restarting,
@@ -351,7 +361,7 @@ fn read_files(directory: &UpgradeDirectory) -> io::Result<NodeFiles> {
         operation: failed.operation,
         message: format!("binary {} {reason}; the node returned to its former binary", failed.current),
     });
-    Ok(NodeFiles { running, selection: trial.or(selected), activity, failure })
+    Ok(NodeFiles { running, selection: trial.or(selected), next_start, activity, failure })
 }
 
 /// The launcher, which is the way back and must therefore be intact.

@@ -6,14 +6,19 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 
+use super::test_pod;
+use shoal_controllers::storage::moves::status::status;
+use shoal_kube::resource::id;
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::Protocol;
 use shoal_mesh::sender::Senders;
-use shoal_model::{CollectTree as _, NodeId};
+use shoal_model::{CollectTree as _, NodeId, Revision, Scope};
+use shoal_plan::select;
+use shoal_plan::storage::moves::{MoveState, RECORD, REQUEST};
 use shoal_procedure::upgrade::node::{NodeUpgradeReport, ObservedCluster, ObservedNode, UpgradeCommand, UpgradeRole};
 use shoal_store::{ReplicaRole, Store};
-use shoal_view::ObjectCache;
+use shoal_view::{ObjectCache, Stored as _};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of nodes that are called at once.
@@ -58,6 +63,18 @@ impl UpgradePeers {
             is_changing_voters: self.store.configurations().len() > 1,
             ..ObservedCluster::default()
         }
+    }
+
+    /// Adds the objects that a running operation waits for. `revision` is that of its record.
+    pub(super) fn observe_objects(&self, revision: Option<Revision>, cluster: &mut ObservedCluster) {
+        cluster.test_pod = test_pod::state(&self.store, revision);
+        let listed = self.store.list(&Scope::resource(id::PERSISTENT_VOLUMES, None), None, None, 0);
+        let volumes = listed.iter().flat_map(|listed| &listed.records).filter_map(|record| {
+            let volume = record.object();
+            let has_move = [REQUEST, RECORD].iter().any(|name| select::annotation(&volume, name).is_some());
+            if has_move { status(&volume) } else { None }
+        });
+        cluster.moving_volume = volumes.filter(|one| one.state == MoveState::Moving).map(|one| one.volume).min();
     }
 
     /// Returns the results in the order of `commands`.

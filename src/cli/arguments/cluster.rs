@@ -149,6 +149,9 @@ pub struct UpgradeFlags {
     /// Show each node's binary, the feature level and the latest operation
     #[arg(long)]
     pub status: bool,
+    /// Run the checks, including those of the file on every node, and restart nothing
+    #[arg(long, conflicts_with_all = ["status", "local", "output"])]
+    pub dry_run: bool,
     /// How long each node must stay healthy before the next one restarts
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::or_seconds)]
     pub settle: Duration,

@@ -19,7 +19,7 @@ use crate::settings::{Sources, data_directory};
 use crate::up;
 use shoal_actors::upgrade::directory::UpgradeDirectory;
 use shoal_actors::upgrade::verify;
-use shoal_api::handlers::cluster_admin::upgrade::{PATH, UpgradeOptions};
+use shoal_api::handlers::cluster_admin::upgrade::{DRY_RUN_SUFFIX, PATH, UpgradeDryRun, UpgradeOptions};
 use shoal_api::handlers::image_upload::CHUNK_BYTES;
 use shoal_procedure::upgrade::node::UpgradeStatus;
 use shoal_procedure::upgrade::operation::{
@@ -30,6 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the API may be unavailable. The node that serves it restarts too, and may have to return.
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(6);
+/// How long a dry run waits for the nodes to fetch and verify the binary.
+const DRY_RUN_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// A binary that has passed the client's checks.
 struct LocalBinary {
@@ -75,6 +77,9 @@ pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
             None if flags.rollback => format!("{PATH}/rollback"),
             None => format!("{PATH}/finalize"),
         };
+        if flags.dry_run {
+            return dry_run(&session, &format!("{path}{DRY_RUN_SUFFIX}"), options).await;
+        }
         let request = client::request(Method::POST, &path, JSON, Some((JSON, &json!(options))))?;
         let started: UpgradeOperation = serde_json::from_value(send(&session, request).await?)?;
         let (status, ended) = follow(&session, &started).await?;
@@ -136,6 +141,29 @@ async fn upload(session: &Session, binary: &LocalBinary) -> Result<(), Failure> 
     Ok(())
 }
 
+/// Repeats the request until every node has passed the checks.
+async fn dry_run(session: &Session, path: &str, mut options: UpgradeOptions) -> Result<ExitCode, Failure> {
+    let deadline = Instant::now() + DRY_RUN_TIMEOUT;
+    let mut shown = String::new();
+    loop {
+        let request = client::request(Method::POST, path, JSON, Some((JSON, &json!(options))))?;
+        let progress: UpgradeDryRun = serde_json::from_value(send(session, request).await?)?;
+        let Some(reason) = progress.waiting_for else {
+            println!("all checks passed; nothing was started (dry run)");
+            return Ok(ExitCode::SUCCESS);
+        };
+        if Instant::now() >= deadline {
+            return Err(Failure::new(format!("the dry run timed out: {reason}")));
+        }
+        if reason != shown {
+            eprintln!("{reason}");
+            shown = reason;
+        }
+        options.dry_run_id = Some(progress.id);
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Prints the progress until the operation has ended.
 async fn follow(session: &Session, started: &UpgradeOperation) -> Result<(UpgradeStatus, UpgradeOperation), Failure> {
     let name = started.goal.name();
@@ -191,9 +219,14 @@ async fn fetch_status(session: &Session) -> Result<UpgradeStatus, Failure> {
 }
 
 async fn send(session: &Session, request: Request<Vec<u8>>) -> Result<Value, Failure> {
+    let is_dry_run = request.uri().path().ends_with(DRY_RUN_SUFFIX);
     let response = timeout(REQUEST_TIMEOUT, session.client.request(request)).await;
     match response.map_err(|_| Failure::new(format!("the API at {} does not respond", session.url())))? {
         Ok(value) => Ok(value),
+        Err(kube::Error::Api(status)) if status.code == 404 && is_dry_run => Err(Failure::new(format!(
+            "the API at {} runs a release without `shoal upgrade --dry-run`; nothing was started",
+            session.url()
+        ))),
         Err(kube::Error::Api(status)) if status.code == 404 => Err(Failure::new(format!(
             "the API at {} runs a release without `shoal upgrade`; upgrade that cluster by hand",
             session.url()

@@ -81,6 +81,7 @@ fn row(node: &ObservedNode) -> Vec<String> {
         NodeActivity::Preparing => "verifying",
         NodeActivity::Restarting => "restarting",
         NodeActivity::OnTrial => "on trial",
+        NodeActivity::Idle if report.next_start.is_some() => "rolled back; needs a restart",
         NodeActivity::Idle if !report.enabled => "upgrades disabled",
         NodeActivity::Idle => report.problem.as_deref().unwrap_or("healthy"),
     };

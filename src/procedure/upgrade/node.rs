@@ -59,6 +59,11 @@ pub struct NodeUpgradeReport {
     pub problem: Option<String>,
     /// The rest of `upgrade.finalize_after`. Only the leader reports it, and only while the delay runs.
     pub finalizes_in_seconds: Option<u64>,
+    /// The binary of the node's next start, if a local rollback has selected another than the running one.
+    pub next_start: Option<BinaryInfo>,
+    /// Whether the node is backing up or restoring a volume.
+    #[serde(default)]
+    pub has_volume_job: bool,
 }
 
 /// A request to a node. Each is idempotent, and the response is the node's report.
@@ -107,6 +112,18 @@ pub struct ObservedNode {
     pub unsupported: bool,
 }
 
+/// The state of the pod that tests the restarting node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum TestPodState {
+    #[default]
+    Absent,
+    /// It has not finished, for this reason.
+    Waiting(String),
+    /// It was rejected or has failed, for this reason.
+    Failed(String),
+    Succeeded,
+}
+
 /// The input of the planner.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedCluster {
@@ -116,8 +133,12 @@ pub struct ObservedCluster {
     pub is_changing_voters: bool,
     /// How long the node on trial has been healthy without interruption.
     pub healthy_for: Duration,
-    /// The time since the record changed or a node was preparing.
+    /// The time since the record changed, a node was preparing, or a volume was being transferred.
     pub stalled_for: Duration,
+    /// A PersistentVolume whose move a restart would abort.
+    pub moving_volume: Option<String>,
+    /// The test pod for the current revision of the record.
+    pub test_pod: TestPodState,
 }
 
 /// The response of `GET /shoal/v1/upgrade`.
@@ -158,6 +179,15 @@ impl ObservedCluster {
     /// The nodes that responded.
     pub fn reports(&self) -> impl Iterator<Item = (&ObservedNode, &NodeUpgradeReport)> {
         self.nodes.iter().filter_map(|node| Some((node, node.report.as_ref()?)))
+    }
+
+    /// Describes a running move, backup or restore. It holds every restart, because voters relay the data of backups.
+    pub fn transfer(&self) -> Option<String> {
+        if let Some(volume) = &self.moving_volume {
+            return Some(format!("volume {volume} is moving"));
+        }
+        let (node, _) = self.reports().find(|(_, report)| report.has_volume_job)?;
+        Some(format!("node {} is backing up or restoring a volume", node.name))
     }
 
     /// A node that did not respond.

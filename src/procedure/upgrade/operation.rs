@@ -83,6 +83,9 @@ pub struct UpgradeOperation {
     pub phase: UpgradePhase,
     /// The only node that may restart. It is committed before the node gets the command.
     pub restarting: Option<String>,
+    /// Whether that node ran a test pod before its restart, and so must run one after it. `None` until it has tried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ran_test_pod: Option<bool>,
     /// The result; empty while the operation runs.
     pub message: String,
 }
@@ -183,7 +186,18 @@ impl UpgradeOperation {
     /// A running operation.
     pub fn new(id: u64, goal: UpgradeGoal, gate: HealthGate, user: String, started: String) -> Self {
         let phase = UpgradePhase::Running;
-        Self { format: FORMAT, id, goal, gate, user, started, phase, restarting: None, message: String::new() }
+        Self {
+            format: FORMAT,
+            id,
+            goal,
+            gate,
+            user,
+            started,
+            phase,
+            restarting: None,
+            ran_test_pod: None,
+            message: String::new(),
+        }
     }
 
     pub fn is_running(&self) -> bool {

@@ -2,14 +2,20 @@
 
 use std::time::Duration;
 
-use super::node::{NodeActivity, NodeUpgradeReport, ObservedCluster, ObservedNode, UpgradeCommand, UpgradeRole};
+use super::node::{
+    NodeActivity, NodeUpgradeReport, ObservedCluster, ObservedNode, TestPodState, UpgradeCommand, UpgradeRole,
+};
 use super::operation::{Checksum, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase};
 use super::rules;
 
 /// How much longer than the health timeout the leader waits, so that a node can return and report its own reason.
 pub const RETURN_MARGIN: Duration = Duration::from_secs(45);
+/// The reason for a wait during the preflight.
+pub const DISTRIBUTING: &str = "nodes are fetching and verifying the binary";
 /// The number of concurrent transfers for each node that has the binary.
 const TRANSFERS_PER_SOURCE: usize = 2;
+/// The longest wait for the test pod before a restart.
+const TEST_POD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One action of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +46,24 @@ pub fn next(operation: &UpgradeOperation, cluster: &ObservedCluster) -> Option<U
         UpgradeAction::RaiseLevel if is_overdue => planner.stop("timed out raising the feature level"),
         action => action,
     })
+}
+
+/// The next action of the checks that precede the first restart; `None` once every node has passed them.
+pub fn preflight(operation: &UpgradeOperation, cluster: &ObservedCluster) -> Option<UpgradeAction> {
+    let UpgradeGoal::Upgrade(offer) = &operation.goal else { return None };
+    let planner = UpgradePlanner { operation, cluster };
+    planner.stop_on_failure().or_else(|| planner.check_preconditions(offer))
+}
+
+/// The node on which the leader must create a test pod now. A rollback needs none, so that nothing prevents it.
+pub fn test_pod_node<'a>(operation: &'a UpgradeOperation, cluster: &ObservedCluster) -> Option<&'a str> {
+    let name = operation.restarting.as_deref().filter(|_| matches!(operation.goal, UpgradeGoal::Upgrade(_)))?;
+    let (_, report) = cluster.reports().find(|(node, _)| node.name == name)?;
+    let is_due = match operation.ran_test_pod {
+        None => report.activity == NodeActivity::Idle && pending_target(&operation.goal, report).is_some(),
+        Some(has_run) => has_run && report.activity == NodeActivity::OnTrial,
+    };
+    is_due.then_some(name)
 }
 
 /// The binary that a node has yet to switch to.
@@ -87,13 +111,41 @@ impl UpgradePlanner<'_> {
             let (node, _) = self.cluster.find(NodeActivity::Restarting)?;
             return Some(UpgradeAction::Wait(format!("node {} is restarting", node.name)));
         };
-        Some(match &report.problem {
+        Some(match report.problem.clone().or_else(|| self.test_pod_problem(&node.name)) {
             Some(problem) => UpgradeAction::Wait(format!("node {} {problem}", node.name)),
             None if self.cluster.healthy_for < self.operation.gate.settle() => {
                 UpgradeAction::Wait(format!("node {} must stay healthy", node.name))
             }
             None => send(node, UpgradeCommand::Confirm(report.running.sha256.clone())),
         })
+    }
+
+    fn test_pod_problem(&self, node: &str) -> Option<String> {
+        match &self.cluster.test_pod {
+            _ if test_pod_node(self.operation, self.cluster) != Some(node) => None,
+            TestPodState::Succeeded => None,
+            TestPodState::Absent => Some("has not run a test pod".to_owned()),
+            TestPodState::Waiting(why) | TestPodState::Failed(why) => Some(format!("has not run a test pod: {why}")),
+        }
+    }
+
+    /// Records whether the node can run a pod with its former binary. If it cannot, the upgrade may deliver the fix.
+    fn test_before_restart(&self) -> Option<UpgradeAction> {
+        let node = test_pod_node(self.operation, self.cluster)?;
+        let is_overdue = self.cluster.stalled_for >= TEST_POD_TIMEOUT.min(self.operation.gate.timeout() / 2);
+        let has_run = match self.cluster.test_pod {
+            TestPodState::Succeeded => true,
+            TestPodState::Failed(_) => false,
+            _ if is_overdue => false,
+            _ => return Some(UpgradeAction::Wait(format!("node {node} is running a test pod"))),
+        };
+        Some(UpgradeAction::Record(UpgradeOperation { ran_test_pod: Some(has_run), ..self.operation.clone() }))
+    }
+
+    /// The reason why `node` must not restart now. A rollback is urgent, and does not wait for transfers.
+    fn restart_hold(&self, node: &ObservedNode) -> Option<String> {
+        let transfer = self.cluster.transfer().filter(|_| self.operation.goal != UpgradeGoal::Rollback);
+        self.quorum_risk(node).or(transfer)
     }
 
     /// No node is chosen until every node is healthy and has accepted the binary.
@@ -132,7 +184,7 @@ impl UpgradePlanner<'_> {
         let commands: Vec<_> =
             pairs.map(|(&&(node, _), (source, _))| (node.name.clone(), prepare(Some(source)))).collect();
         if commands.is_empty() {
-            return Some(UpgradeAction::Wait("nodes are fetching and verifying the binary".to_owned()));
+            return Some(UpgradeAction::Wait(DISTRIBUTING.to_owned()));
         }
         Some(UpgradeAction::Send(commands))
     }
@@ -144,7 +196,7 @@ impl UpgradePlanner<'_> {
         // A voter without a quorum comes first: its restart costs nothing, and the others wait for it.
         let first = pending.min_by_key(|(node, report)| (node.role, report.has_quorum, &node.name));
         match (first, self.cluster.absent()) {
-            (Some((node, _)), _) => match self.quorum_risk(node) {
+            (Some((node, _)), _) => match self.restart_hold(node) {
                 Some(reason) => UpgradeAction::Wait(reason),
                 None => self.record_restarting(Some(node.name.clone())),
             },
@@ -172,8 +224,11 @@ impl UpgradePlanner<'_> {
         {
             return action;
         }
-        if let Some(reason) = self.quorum_risk(node) {
+        if let Some(reason) = self.restart_hold(node) {
             return UpgradeAction::Wait(reason);
+        }
+        if let Some(action) = self.test_before_restart() {
+            return action;
         }
         let timeout_seconds = self.operation.gate.timeout_seconds;
         send(node, UpgradeCommand::Switch { operation: self.operation.id, target: target.clone(), timeout_seconds })
@@ -213,7 +268,7 @@ impl UpgradePlanner<'_> {
     }
 
     fn record_restarting(&self, restarting: Option<String>) -> UpgradeAction {
-        UpgradeAction::Record(UpgradeOperation { restarting, ..self.operation.clone() })
+        UpgradeAction::Record(UpgradeOperation { restarting, ran_test_pod: None, ..self.operation.clone() })
     }
 
     fn succeed(&self, message: String) -> UpgradeAction {
@@ -225,7 +280,13 @@ impl UpgradePlanner<'_> {
     }
 
     fn end(&self, phase: UpgradePhase, message: String) -> UpgradeAction {
-        UpgradeAction::Record(UpgradeOperation { phase, message, restarting: None, ..self.operation.clone() })
+        UpgradeAction::Record(UpgradeOperation {
+            phase,
+            message,
+            restarting: None,
+            ran_test_pod: None,
+            ..self.operation.clone()
+        })
     }
 }
 

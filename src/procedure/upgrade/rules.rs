@@ -40,11 +40,14 @@ pub fn admit(goal: &UpgradeGoal, latest: Option<&UpgradeOperation>, cluster: &Ob
         }),
         _ => mixed_releases(cluster),
     };
-    refusal.map_or(Ok(()), Err)
+    refusal.or_else(|| local_rollback(cluster)).map_or(Ok(()), Err)
 }
 
 /// Names a node that is behind the others, which prevents a finalization.
 pub fn mixed_releases(cluster: &ObservedCluster) -> Option<String> {
+    if let Some(reason) = local_rollback(cluster) {
+        return Some(reason);
+    }
     let highest = cluster.reports().map(|(_, report)| report.running.feature_level).max()?;
     let replaced: BTreeSet<_> =
         cluster.reports().filter_map(|(_, report)| Some(&report.previous.as_ref()?.sha256)).collect_tree();
@@ -67,6 +70,12 @@ pub fn level_hold(latest: Option<&UpgradeOperation>, cluster: &ObservedCluster) 
         return Some(node.absence());
     }
     mixed_releases(cluster)
+}
+
+fn local_rollback(cluster: &ObservedCluster) -> Option<String> {
+    let (node, binary) =
+        cluster.reports().find_map(|(node, report)| Some((&node.name, report.next_start.as_ref()?)))?;
+    Some(format!("node {node} will run {binary} from its next start; restart it, then upgrade again or roll back"))
 }
 
 fn is_reversible(report: &NodeUpgradeReport) -> bool {

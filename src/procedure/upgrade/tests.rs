@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::elf::{ExecutableError, architecture};
 use super::node::{
-    BinaryInfo, NodeActivity, NodeUpgradeReport, ObservedCluster, ObservedNode, UpgradeCommand, UpgradeRole,
+    BinaryInfo, NodeActivity, NodeUpgradeReport, ObservedCluster, ObservedNode, TestPodState, UpgradeCommand,
+    UpgradeRole,
 };
 use super::operation::{Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase};
 use super::planner::{UpgradeAction, next};
@@ -44,6 +45,8 @@ fn cluster() -> ObservedCluster {
         has_quorum: true,
         problem: None,
         finalizes_in_seconds: None,
+        next_start: None,
+        has_volume_job: false,
     };
     let nodes = [("a", Leader), ("b", Voter), ("c", Voter), ("d", Standby), ("e", Worker)]
         .map(|(name, role)| ObservedNode { name: name.into(), role, report: Some(report.clone()), unsupported: false });
@@ -174,4 +177,51 @@ fn elf_check_rejects_every_truncation() {
     file[40] = 0;
     assert_eq!(architecture(&file, 199), Err(ExecutableError::Truncated { expected: 200, found: 199 }));
     assert_eq!(architecture(b"#!/bin/sh\n", 10), Err(ExecutableError::NotExecutable));
+}
+
+#[test]
+fn health_gate_requires_a_test_pod_only_if_the_node_ran_one_before() {
+    let chosen = recorded(upgrade(), &cluster());
+    assert!(matches!(next(&chosen, &cluster()), Some(UpgradeAction::Wait(_))));
+    for (before, stalled_seconds, is_required) in [
+        (TestPodState::Succeeded, 0, true),
+        (TestPodState::Failed("OutOfpods".into()), 0, false),
+        (TestPodState::Waiting("ContainerCreating".into()), 20, false),
+    ] {
+        let stalled_for = Duration::from_secs(stalled_seconds);
+        let mut cluster = ObservedCluster { test_pod: before, stalled_for, ..cluster() };
+        let Some(UpgradeAction::Record(tested)) = next(&chosen, &cluster) else { panic!("{cluster:?}") };
+        switch(&mut cluster, 4);
+        report(&mut cluster, 4).activity = NodeActivity::OnTrial;
+        cluster.healthy_for = tested.gate.settle();
+        let confirm = Some(UpgradeAction::Send(vec![("e".into(), UpgradeCommand::Confirm(binary(2).sha256))]));
+        cluster.test_pod = TestPodState::Failed("StartError".into());
+        assert_eq!(next(&tested, &cluster) != confirm, is_required);
+        cluster.test_pod = TestPodState::Succeeded;
+        assert_eq!(next(&tested, &cluster), confirm);
+    }
+}
+
+#[test]
+fn upgrade_waits_for_transfers_but_a_rollback_does_not() {
+    let chosen = UpgradeOperation { ran_test_pod: Some(true), ..recorded(upgrade(), &cluster()) };
+    let moving = ObservedCluster { moving_volume: Some("pv".into()), ..cluster() };
+    let mut saving = cluster();
+    report(&mut saving, 1).has_volume_job = true;
+    for mut cluster in [moving, saving] {
+        let wait = Some(UpgradeAction::Wait(cluster.transfer().unwrap()));
+        assert_eq!(next(&operation(upgrade()), &cluster), wait);
+        assert_eq!(next(&chosen, &cluster), wait);
+        switch(&mut cluster, 4);
+        assert_eq!(recorded(UpgradeGoal::Rollback, &cluster).restarting.as_deref(), Some("e"));
+    }
+}
+
+#[test]
+fn local_rollback_prevents_the_finalization_before_its_restart() {
+    let mut cluster = cluster();
+    report(&mut cluster, 1).next_start = Some(binary(0));
+    assert!(admit(&UpgradeGoal::Finalize, None, &cluster).unwrap_err().contains("node b will run 0.0.0"));
+    assert_eq!(recorded(UpgradeGoal::Finalize, &cluster).phase, UpgradePhase::Stopped);
+    assert!(level_hold(None, &cluster).is_some());
 }

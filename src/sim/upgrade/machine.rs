@@ -88,6 +88,8 @@ impl ModelNode {
             failure: self.failure.clone(),
             has_quorum: has_leader,
             finalizes_in_seconds: None,
+            next_start: None,
+            has_volume_job: false,
         })
     }
 

@@ -32,7 +32,7 @@ use crate::cluster::quorum_controller::{KeyHolders, QuorumController};
 use crate::cluster::recovery::Recovery;
 use crate::cluster::remember::Remember;
 use crate::cluster::trust_sync::{DeskSigner, TrustSync};
-use crate::cluster::{load, store_key};
+use crate::cluster::{load, store_key, volume_jobs};
 use crate::liveness::Liveness;
 use crate::network::drain::RulesOfFollowers;
 use crate::network::policies::Guards;
@@ -41,7 +41,7 @@ use crate::node::restart::Restarts;
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
-use crate::upgrade::{self, node::UpgradeNode};
+use crate::upgrade::{self, node::UpgradeNode, protocol::UpgradePeers};
 use shoal_edge::dns::DnsSockets;
 use shoal_mesh::identity::{Identity, OwnAuthority, Renewal, Signer};
 use shoal_mesh::join::ClusterNetwork;
@@ -102,7 +102,7 @@ impl ClusterServices<'_> {
         let authority_service = self.authority_service(core, body, &identity, &cluster_config, &holds_key, &addresses);
         body.door.open(authority_client.clone(), core.registry.audit().clone());
         let recovery = self.recovery(core, body);
-        let upgrades = UpgradeNode::serve(&body.mesh, &store, &core.cache, self.settings, &self.restarts, &self.world);
+        let upgrades = self.upgrades(core, body);
         let members = Members {
             upgrades: upgrades.clone(),
             recovery: recovery.clone(),
@@ -151,6 +151,15 @@ impl ClusterServices<'_> {
         children.extend(self.feed(core, body).into_iter().chain(self.onlookers(core, body)));
         children.extend(self.service_network(core, &body.mesh, &body.live));
         children
+    }
+
+    /// Serves the upgrade commands, and the backup and restore jobs that an upgrade waits for.
+    fn upgrades(&self, core: &Core, body: &MeshStack) -> Arc<UpgradeNode> {
+        let jobs = volume_jobs::export(&body.mesh, self.local_volumes.clone(), self.world.clock.clone());
+        let store = core.registry.store().clone();
+        let peers = UpgradePeers { mesh: body.mesh.clone(), store, cache: core.cache.clone() };
+        let writer = ClusterConfig::new(core.registry.clone());
+        UpgradeNode::serve(peers, writer, jobs, self.settings, &self.restarts, &self.world)
     }
 
     /// A replica's end of the feed. A worker's read model gets its directories instead.

@@ -19,6 +19,8 @@ use shoal_procedure::upgrade::operation::{
 
 /// The path of the status, and the prefix of the others.
 pub const PATH: &str = "/shoal/v1/upgrade";
+/// Turns the path that starts an operation into that of its dry run, which older releases do not serve.
+pub const DRY_RUN_SUFFIX: &str = "/dry-run";
 
 /// Starts and reports upgrades.
 #[async_trait]
@@ -30,6 +32,20 @@ pub trait UpgradeAdmin: Send + Sync {
 
     /// Starts an operation, or returns the running one if it has the same goal. 409 if it may not start.
     async fn begin(&self, request: UpgradeRequest) -> Result<UpgradeOperation, Status>;
+
+    /// Takes one step of the checks of an operation, and starts nothing. `id` is from the previous step's response.
+    /// 409 if the operation would be refused.
+    async fn dry_run(&self, request: UpgradeRequest, id: Option<u64>) -> Result<UpgradeDryRun, Status>;
+}
+
+/// The progress of a dry run.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UpgradeDryRun {
+    /// The ID under which nodes report their results.
+    pub id: u64,
+    /// Why the client must repeat the request; `None` once all checks have passed.
+    pub waiting_for: Option<String>,
 }
 
 /// A validated request for an operation.
@@ -48,6 +64,9 @@ pub struct UpgradeOptions {
     pub size_bytes: Option<u64>,
     /// The text of its minisign signature. Only for an upgrade.
     pub signature: Option<String>,
+    /// Continues the dry run with this ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dry_run_id: Option<u64>,
 }
 
 /// The rest of `path` if it is one of these paths.
@@ -60,7 +79,9 @@ pub(super) async fn serve(admin: &dyn UpgradeAdmin, rest: &str, incoming: Incomi
     if let Some(name) = incoming.query.names().find(|name| *name != "timeout") {
         return Err(Status::bad_request(format!("this path takes no query parameters, but got {name:?}")));
     }
-    let parts: Vec<&str> = rest.split('/').filter(|part| !part.is_empty()).collect();
+    let is_start = |path: &&str| matches!(path.rsplit('/').next(), Some("start" | "rollback" | "finalize"));
+    let dry_run = rest.strip_suffix(DRY_RUN_SUFFIX).filter(is_start);
+    let parts: Vec<&str> = dry_run.unwrap_or(rest).split('/').filter(|part| !part.is_empty()).collect();
     let user = incoming.caller.identity.user.to_string();
     let (goal, options): (UpgradeGoal, UpgradeOptions) = match (incoming.method.as_str(), parts.as_slice()) {
         ("GET" | "HEAD", []) => return Ok(json!(admin.status().await?)),
@@ -90,7 +111,12 @@ pub(super) async fn serve(admin: &dyn UpgradeAdmin, rest: &str, incoming: Incomi
         return Err(Status::bad_request("sizeBytes and signature apply only to the start of an upgrade"));
     }
     options.gate.validate().map_err(Status::bad_request)?;
-    Ok(json!(admin.begin(UpgradeRequest { goal, gate: options.gate, user }).await?))
+    let request = UpgradeRequest { goal, gate: options.gate, user };
+    match (dry_run, options.dry_run_id) {
+        (Some(_), id) => Ok(json!(admin.dry_run(request, id).await?)),
+        (None, Some(_)) => Err(Status::bad_request("dryRunId applies only to a dry run")),
+        (None, None) => Ok(json!(admin.begin(request).await?)),
+    }
 }
 
 fn take_offer(sha256: &str, options: &mut UpgradeOptions) -> Result<UpgradeOffer, Status> {

@@ -5,7 +5,6 @@ use crate::cluster::backups::{BackupMetrics, Backups};
 use crate::cluster::manifests::ManifestDirectory;
 use crate::cluster::replica_writes::ReplicaWriter;
 use crate::cluster::volume_coverage::CoverageMetrics;
-use crate::cluster::volume_jobs;
 use crate::node::Core;
 use crate::node::boot::mesh_stack::MeshStack;
 use crate::supervisor::Child;
@@ -14,7 +13,6 @@ impl ClusterServices<'_> {
     pub(super) fn directories(&self, core: &Core, body: &MeshStack) -> Vec<Child> {
         let writer =
             ReplicaWriter { registry: core.registry.clone(), mesh: body.mesh.clone(), agent: core.agent.clone() };
-        volume_jobs::export(&body.mesh, self.local_volumes.clone(), self.world.clock.clone());
         let manifests = ManifestDirectory::child(self.settings, writer.clone());
         if body.follower.is_some() {
             return manifests.into_iter().collect();
