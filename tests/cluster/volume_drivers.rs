@@ -200,10 +200,12 @@ async fn project_quota_follows_data_that_is_staged_or_set_aside() {
         let staged = volumes.stage(volume).await.unwrap();
         fs::write(staged.join("row"), "kept").unwrap();
         assert_eq!(volumes.install(volume, &staged).await, Ok(true));
-        let aside = volumes.area("aside").unwrap().join("v");
-        assert_eq!(volumes.set_aside(volume, &aside).await, Ok(true));
+        let keep = std::time::Duration::from_hours(1);
+        volumes.trash().set_limits(shoal_runtime::volume::TrashLimits { keep, max_bytes: MIB });
+        volumes.move_to_trash(volume, 1, true, Default::default()).await.unwrap();
         machine.driver().delete(volume).await.unwrap();
-        assert_eq!(volumes.install(volume, &aside).await, Ok(true));
+        let last = shoal_procedure::copies::TrashSelector::Last;
+        assert!(volumes.recover(volume, last, Default::default()).await.unwrap().is_some());
         let row = machine.up("a").await.unwrap();
         assert!(is_kept(&row) && !takes_20_mib(&row));
     }

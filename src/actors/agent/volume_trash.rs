@@ -64,6 +64,7 @@ pub(super) async fn run(parts: VolumeServices, volumes: Arc<LocalVolumes>) {
 }
 
 async fn restore(parts: &VolumeServices, volumes: &Arc<LocalVolumes>, key: &ObjectKey) -> Result<(), Error> {
+    Box::pin(super::volume_recovery::serve(parts, volumes, key)).await?;
     let waiting = || {
         let volume = parts.objects.get(key)?.object();
         let is_from_trash =

@@ -317,23 +317,6 @@ impl LocalVolumes {
         self.run(move |_, _| label::write(&path, &path, new)).await
     }
 
-    /// Moves the volume's data to `to`, atomically and durably. Returns `false` if the volume has no data.
-    pub async fn set_aside(self: &Arc<Self>, volume: &NodeVolume, to: &Path) -> Result<bool, Error> {
-        let path = self.path(volume)?;
-        let volume = volume.clone();
-        let to = to.to_owned();
-        self.run(move |this, _| {
-            let _copy = this.lock_copies([&to]);
-            let _volume = this.lock_volumes(&[&volume]);
-            if !path.try_exists()? {
-                return Ok(false);
-            }
-            this.check_unused(&volume, &path)?;
-            move_data(&path, &to, label::read(&path)?).map(|()| true)
-        })
-        .await
-    }
-
     /// The caller holds the volume's lock.
     pub(super) fn check_unused(&self, volume: &NodeVolume, path: &Path) -> io::Result<()> {
         let busy = |user: String| io::Error::new(io::ErrorKind::ResourceBusy, format!("{user} uses the volume"));

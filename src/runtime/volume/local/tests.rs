@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use super::LocalDriver;
 use super::contents::{CopySettings, LocalVolumes};
 use super::snapshots::LocalSnapshots;
+use super::trash::TrashLimits;
 use super::trash_entry::{TrashEntry, TrashNote};
 use crate::cgroup::{self, freezer::PodFreezer};
 use crate::directory::Access;
@@ -233,7 +234,7 @@ async fn snapshot_manifest_of_version_1_opens() {
 }
 
 #[tokio::test]
-async fn install_and_set_aside_never_replace_data() {
+async fn install_never_replaces_data_and_data_in_use_stays() {
     let host = Host::new("tmpfs");
     let (volumes, one) = (&host.volumes, volume("one", "none", 1));
     let path = volumes.path(&one).unwrap();
@@ -245,15 +246,12 @@ async fn install_and_set_aside_never_replace_data() {
     }
     volumes.stage(&one).await.unwrap();
     assert!(matches!(volumes.install(&one, &staged).await, Err(Error::Config(_))));
-    assert!(matches!(volumes.set_aside(&one, &staged).await, Err(Error::Config(_))));
     assert!(volumes.remove(&path).await.is_err());
 
-    let aside = volumes.area("trash").unwrap().join("one");
-    assert_eq!(volumes.set_aside(&one, &aside).await, Ok(true));
-    assert_eq!(volumes.set_aside(&one, &aside).await, Ok(false));
-    volumes.install(&one, &aside).await.unwrap();
+    volumes.trash().set_limits(TrashLimits { keep: Duration::from_hours(1), max_bytes: MIB });
     host.mount(&one, &["user"]).await;
-    assert!(matches!(volumes.set_aside(&one, &aside).await, Err(Error::Busy(_))));
+    assert!(matches!(volumes.move_to_trash(&one, 1, true, Default::default()).await, Err(Error::Busy(_))));
+    assert!(matches!(volumes.replace(&one, &staged, Default::default()).await, Err(Error::Busy(_))));
     assert_eq!(fs::read_to_string(path.join("row")).unwrap(), "first");
 }
 
