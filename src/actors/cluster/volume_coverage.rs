@@ -56,7 +56,7 @@ pub fn index_volumes(backups: &[BackupManifest], cluster: Option<&str>) -> Index
         for saved in &backup.volumes {
             let volume = volumes.entry(saved.name.clone()).or_default();
             volume.claim.clone_from(&saved.claim);
-            volume.backups.push((Timestamp::parse(&backup.time).unwrap_or_default(), backup.id.clone()));
+            volume.backups.push((Timestamp::parse(&saved.time).unwrap_or_default(), backup.id.clone()));
         }
     }
     for volume in volumes.values_mut() {
