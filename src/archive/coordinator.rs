@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rustic_core::Id;
 
 use crate::error::Error;
-use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, VolumeJob};
+use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
 use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, SavedVolume};
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
@@ -137,10 +137,9 @@ impl<'a> BackupCoordinator<'a> {
         volume: &HostedVolume,
         content: &SavedContent,
         overwrite: bool,
-        accept_data_loss: bool,
+        options: RestoreOptions,
     ) -> Result<bool, String> {
-        let job =
-            VolumeJob::Restore { volume: self.with_key(volume), content: content.clone(), overwrite, accept_data_loss };
+        let job = VolumeJob::Restore { volume: self.with_key(volume), content: content.clone(), overwrite, options };
         match self.run(&volume.node, &job).await.map_err(|error| error.to_string())? {
             JobOutcome::Restored => Ok(true),
             JobOutcome::Kept => Ok(false),
