@@ -11,6 +11,7 @@ pub mod order;
 pub mod placement;
 pub mod pods;
 pub mod scope;
+pub mod snapshots;
 
 use serde_json::Value;
 

@@ -23,6 +23,7 @@ use shoal_plan::cluster::restore::namespace::{NamespaceError, NamespaceObjects, 
 use shoal_plan::cluster::restore::order::{Dependencies, Stage};
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::is_allocation;
+use shoal_plan::cluster::restore::snapshots::{KeptSnapshots, is_snapshot_api};
 use shoal_plan::cluster::restore::{is_builtin_address, is_settings, keeps_service_range, may_touch, same};
 use shoal_store::backup::{Error, Object};
 
@@ -90,6 +91,7 @@ struct Context {
     current_uids: BTreeSet<String>,
     nodes: BTreeMap<String, DecodedObject>,
     mapping: NodeMapping,
+    snapshots: KeptSnapshots,
 }
 
 impl RestorePlan {
@@ -149,7 +151,9 @@ impl RestorePlan {
         let mut context = Context { mapping: mapping.clone(), ..Context::default() };
         for (key, object) in &adapted.wanted {
             context.saved.add(key, object);
+            context.snapshots.add_saved(key);
         }
+        context.current_uids.extend(adapted.current.values().map(|object| text(object, "/metadata/uid").to_owned()));
         context.saved.resolve();
         let mut plan =
             Self { left_out: adapted.left_out, notes: adapted.notes, holds_objects: true, ..Self::default() };
@@ -177,6 +181,9 @@ impl RestorePlan {
     fn add(&mut self, context: &Context, key: ObjectKey, saved: Option<&Object>, current: Option<&Object>) {
         if !may_touch(&key) || token_keys::is_record(&key) || (saved.is_none() && is_settings(&key)) {
             self.totals.own += 1;
+            return;
+        }
+        if is_snapshot_api(&key) && self.keep_snapshot(context, &key, saved, current) {
             return;
         }
         let relocated = saved.filter(|_| key.is(id::PERSISTENT_VOLUMES)).and_then(|saved| {
@@ -213,6 +220,30 @@ impl RestorePlan {
                 }
             }
         }
+    }
+
+    /// Returns false if the object is restored like any other.
+    fn keep_snapshot(
+        &mut self,
+        context: &Context,
+        key: &ObjectKey,
+        saved: Option<&Object>,
+        current: Option<&Object>,
+    ) -> bool {
+        let is_deleted = |uid: &str| context.current_uids.contains(uid) && !context.saved.contains(uid);
+        let exception =
+            context.snapshots.exception(key, saved.map(parse).as_ref(), current.map(parse).as_ref(), &is_deleted);
+        let Some(exception) = exception else { return false };
+        self.notes.extend(exception.note.map(|note| format!("{key}: {note}")));
+        if let Some(object) = exception.update {
+            self.count(RestoreAction::Replace, key);
+            // Before its owner or its namespace goes, so that an abandoned restore deletes no snapshot.
+            let write = RestoreWrite { key: key.clone(), value: Some(object.to_string().into()) };
+            self.stages.entry(Stage::DeleteVolumes).or_default().push_back(Planned::Write(write));
+        } else {
+            self.totals.same += 1;
+        }
+        true
     }
 
     fn add_pod(&mut self, context: &Context, object: &Object, current: Option<&Value>) {
@@ -275,12 +306,14 @@ impl Context {
         let mut reader = reopen(backup)?;
         while let Some(object) = reader.next_object()? {
             context.saved.add(&object.key, &parse(&object));
+            context.snapshots.add_saved(&object.key);
         }
         context.saved.resolve();
         let mut reader = reopen(current)?;
         while let Some(object) = reader.next_object()? {
             let object = DecodedObject::read(object.key, Revision(0), object.value);
             context.current_uids.insert(object.uid().to_owned());
+            context.snapshots.add_current(&object.key, object.uid());
             if object.key.is(id::NODES) {
                 context.nodes.insert(object.key.name.to_string(), object);
             }
