@@ -1,22 +1,22 @@
-//! Writes a snapshot's tree to disk.
+//! Writes a snapshot's tree to disk, or continues an interrupted extraction of the same tree.
 //!
-//! The tree is untrusted. Every name must be a single path component and every entry is created exclusively, so nothing
-//! is written through a symbolic link or outside the destination.
+//! The tree is untrusted. Every name must be a single path component that is unique in its directory, and no symbolic
+//! link is followed, so nothing is written outside the destination. No other process may write to the destination.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use nix::libc::{O_DIRECTORY, O_NOFOLLOW, PATH_MAX};
+use nix::libc::{O_DIRECTORY, O_NOFOLLOW};
 use nix::sys::stat::{Mode, SFlag, mknod};
 use rustic_core::repofile::{BlobType, Node, NodeType};
 use rustic_core::{BlobId, IndexedFullStatus, Repository, TreeId};
 
 use crate::error::{Error, failed};
-use crate::metadata::{self, MAX_DEPTH, ROOT_NAME, path_in};
+use crate::metadata::{self, ROOT_NAME, path_in};
 use crate::source::ByteMeter;
 
 /// Blocks of zeros of this size become holes.
@@ -29,11 +29,21 @@ const ENCRYPTION_OVERHEAD_BYTES: u32 = 32;
 struct Extraction<'a> {
     repository: &'a Repository<IndexedFullStatus>,
     meter: &'a ByteMeter,
-    /// The first path of each file that has several names.
-    links: BTreeMap<(u64, u64), PathBuf>,
+    /// A temporary directory with one more name of each file that has several, because the first may be deeper than
+    /// `PATH_MAX`. It is inside the destination, since a hard link cannot cross a project quota.
+    links: PathBuf,
+    /// The trees of the unfinished directories. A forged tree may contain itself.
+    ancestors: BTreeSet<TreeId>,
 }
 
-/// Writes the volume in `tree` to `destination`: into an empty directory, or as an image file that does not exist yet.
+/// An unfinished directory.
+struct PendingDirectory {
+    node: Node,
+    tree: TreeId,
+    children: std::vec::IntoIter<Node>,
+}
+
+/// Writes the volume in `tree` to `destination`: into a directory, or as an image file.
 pub(crate) fn extract(
     repository: &Repository<IndexedFullStatus>,
     tree: TreeId,
@@ -41,9 +51,10 @@ pub(crate) fn extract(
     meter: &ByteMeter,
 ) -> Result<(), Error> {
     let root = repository.node_from_path(tree, Path::new(ROOT_NAME))?;
-    let mut extraction = Extraction { repository, meter, links: BTreeMap::new() };
+    let links = destination.join(format!(".links-{}", tree.to_hex().as_str()));
+    let mut extraction = Extraction { repository, meter, links, ancestors: BTreeSet::new() };
     match (&root.node_type, destination.is_dir()) {
-        (NodeType::Dir, true) => extraction.fill_directory(&root, destination, destination, 1)?,
+        (NodeType::Dir, true) => extraction.write_tree(&root, destination)?,
         (NodeType::File, false) => extraction.write_file(&root, destination, false)?,
         _ => return Err(Error::Damaged("the snapshot and the volume are not both directories or both images".into())),
     }
@@ -51,40 +62,85 @@ pub(crate) fn extract(
 }
 
 impl Extraction<'_> {
-    /// `path` reaches the directory through its parent's descriptor; `full_path` may be too long for system calls.
-    fn fill_directory(&mut self, node: &Node, path: &Path, full_path: &Path, depth: usize) -> Result<(), Error> {
-        let tree = node.subtree.filter(|_| depth <= MAX_DEPTH);
-        let tree = tree.ok_or_else(|| Error::Damaged("a directory has no content or is nested too deeply".into()))?;
-        let directory = OpenOptions::new().read(true).custom_flags(O_DIRECTORY | O_NOFOLLOW).open(path)?;
-        for child in self.repository.get_tree(&tree)?.nodes {
-            let name = child.name();
-            let bytes = name.as_bytes();
-            if matches!(bytes, b"" | b"." | b"..") || bytes.contains(&b'/') || bytes.contains(&0) {
-                return Err(Error::Damaged(format!("the snapshot has the invalid file name {:?}", child.name)));
+    /// Holds one descriptor and does not recurse, because containers choose the depth.
+    fn write_tree(&mut self, root: &Node, destination: &Path) -> Result<(), Error> {
+        self.remove_links()?;
+        let mut directory = open_directory(destination)?;
+        let mut shown = destination.to_owned();
+        let mut pending = vec![self.enter(root.clone(), destination)?];
+        while let Some(current) = pending.last_mut() {
+            if let Some(child) = current.children.next() {
+                let path = path_in(&directory, &child.name());
+                shown.push(child.name());
+                self.write_entry(&child, &path).map_err(|error| in_file(&shown, error))?;
+                if child.is_dir() {
+                    pending.push(self.enter(child, &path)?);
+                    directory = open_directory(&path)?;
+                    continue;
+                }
+            } else if let Some(finished) = pending.pop().filter(|_| !pending.is_empty()) {
+                self.ancestors.remove(&finished.tree);
+                directory = open_directory(&path_in(&directory, "..".as_ref()))?;
+                // After the content, so that a default ACL is not inherited and the time stays.
+                let path = path_in(&directory, &finished.node.name());
+                metadata::apply(&path, &finished.node).map_err(|error| in_file(&shown, error.into()))?;
             }
-            let path = path_in(&directory, &name);
-            let full_path = full_path.join(&name);
-            self.create(&child, &path, &full_path).map_err(|error| in_file(&full_path, error))?;
-            if child.is_dir() {
-                self.fill_directory(&child, &path, &full_path, depth + 1)?;
-            }
-            // After the content, so that a default ACL is not inherited and the time stays.
-            metadata::apply(&path, &child).map_err(|error| in_file(&full_path, error.into()))?;
+            shown.pop();
         }
-        Ok(())
+        Ok(self.remove_links()?)
     }
 
-    fn create(&mut self, node: &Node, path: &Path, full_path: &Path) -> Result<(), Error> {
-        (self.meter)(0)?;
-        if node.is_file() && node.meta.links > 1 && node.meta.inode != 0 {
-            let identity = (node.meta.device_id, node.meta.inode);
-            if let Some(first) = self.links.get(&identity) {
-                return Ok(fs::hard_link(first, path)?);
-            }
-            if full_path.as_os_str().len() < PATH_MAX as usize {
-                self.links.insert(identity, full_path.to_owned());
+    fn enter(&mut self, node: Node, path: &Path) -> Result<PendingDirectory, Error> {
+        let tree = node.subtree.filter(|tree| self.ancestors.insert(*tree));
+        let tree = tree.ok_or_else(|| Error::Damaged("a directory has no content or contains itself".into()))?;
+        let children = self.repository.get_tree(&tree)?.nodes;
+        let mut names = BTreeSet::new();
+        for child in &children {
+            let name = child.name();
+            let bytes = name.as_bytes();
+            let is_malformed = matches!(bytes, b"" | b"." | b"..") || bytes.contains(&b'/') || bytes.contains(&0);
+            if is_malformed || self.links.file_name() == Some(&*name) || !names.insert(name.into_owned()) {
+                return Err(Error::Damaged(format!("the snapshot has the invalid file name {:?}", child.name)));
             }
         }
+        // An earlier attempt may have set a default ACL, which new entries would inherit. Most directories have none.
+        let _ = xattr::remove(path, "system.posix_acl_default");
+        Ok(PendingDirectory { node, tree, children: children.into_iter() })
+    }
+
+    fn remove_links(&self) -> io::Result<()> {
+        if self.links.try_exists()? { fs::remove_dir_all(&self.links) } else { Ok(()) }
+    }
+
+    /// Completes any entry but a directory, which it only creates.
+    fn write_entry(&self, node: &Node, path: &Path) -> Result<(), Error> {
+        (self.meter)(0)?;
+        let existing = fs::symlink_metadata(path).ok();
+        if node.is_dir() {
+            return if existing.is_some_and(|status| status.is_dir()) { Ok(()) } else { self.create(node, path) };
+        }
+        let has_links = node.meta.links > 1 && node.meta.inode != 0;
+        let link = has_links.then(|| self.links.join(format!("{}-{}", node.meta.device_id, node.meta.inode)));
+        let written = link.as_ref().filter(|link| fs::symlink_metadata(link).is_ok());
+        if existing.is_some_and(|status| written.is_some() || !status.is_file() || !node.is_file()) {
+            fs::remove_file(path)?;
+        }
+        // This node's metadata is not applied: a forged one may describe a file where the first was a symbolic link.
+        if let Some(written) = written {
+            return Ok(match fs::hard_link(written, path) {
+                Err(error) if error.kind() == io::ErrorKind::TooManyLinks => fs::rename(written, path),
+                linked => linked,
+            }?);
+        }
+        self.create(node, path)?;
+        if let Some(link) = link {
+            fs::create_dir_all(&self.links)?;
+            fs::hard_link(path, link)?;
+        }
+        Ok(metadata::apply(path, node)?)
+    }
+
+    fn create(&self, node: &Node, path: &Path) -> Result<(), Error> {
         let special = |kind, device| mknod(path, kind, Mode::empty(), device).map_err(io::Error::from);
         Ok(match node.node_type {
             NodeType::File => return self.write_file(node, path, true),
@@ -98,7 +154,10 @@ impl Extraction<'_> {
     }
 
     fn write_file(&self, node: &Node, path: &Path, is_sparse: bool) -> Result<(), Error> {
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = options.mode(0o600).custom_flags(O_NOFOLLOW).open(path)?;
+        let existing_bytes = file.metadata()?.len();
         let mut offset = 0;
         for batch in node.content.as_deref().unwrap_or_default().chunks(BATCH_CHUNKS) {
             // Neighbouring chunks are in the packs of many backups. In this order, each pack is read once.
@@ -114,14 +173,20 @@ impl Extraction<'_> {
             }
             reads.sort_unstable();
             for (.., at, length, id) in reads {
-                let chunk = self.repository.get_blob_cached(&BlobId::from(**id), BlobType::Data)?;
-                if chunk.len() != length as usize {
-                    return Err(Error::Damaged("a chunk's length differs from that in the index".into()));
-                }
-                if is_sparse {
-                    write_sparse(&file, &chunk, at)?;
-                } else {
-                    file.write_all_at(&chunk, at)?;
+                // A power cut can lose any write of an earlier attempt, so only the hash shows what is there.
+                let mut existing = vec![0; existing_bytes.saturating_sub(at).min(length.into()) as usize];
+                file.read_exact_at(&mut existing, at)?;
+                let is_blank = existing.iter().all(|byte| *byte == 0);
+                if is_blank || !id.blob_matches_reader(length.into(), &mut existing.as_slice()) {
+                    let chunk = self.repository.get_blob_cached(&BlobId::from(**id), BlobType::Data)?;
+                    if chunk.len() != length as usize {
+                        return Err(Error::Damaged("a chunk's length differs from that in the index".into()));
+                    }
+                    if is_sparse && is_blank {
+                        write_sparse(&file, &chunk, at)?;
+                    } else {
+                        file.write_all_at(&chunk, at)?;
+                    }
                 }
                 (self.meter)(length.into())?;
             }
@@ -131,6 +196,10 @@ impl Extraction<'_> {
         }
         Ok(file.set_len(offset)?)
     }
+}
+
+fn open_directory(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(O_DIRECTORY | O_NOFOLLOW).open(path)
 }
 
 fn write_sparse(file: &File, chunk: &[u8], mut offset: u64) -> io::Result<()> {
