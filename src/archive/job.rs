@@ -3,7 +3,7 @@
 //! The owner sends one [`VolumeJob`]. The node then sends progress, requests for files and at last its result; the
 //! owner replies to each request. A message is a 32-bit length and named MessagePack.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -14,13 +14,14 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use crate::files::{ByteRange, MAX_FILE_BYTES};
 use crate::manifest::SavedContent;
 use crate::volume::VolumeKey;
+use shoal_model::Timestamp;
 use shoal_model::message_pack::decode_named;
+use shoal_procedure::copies::NodeCopy;
 
 /// The protocol's version on the mesh. The API's `Upgrade` header names the same version.
 pub const JOB_VERSION: u16 = 1;
 
-/// The largest message of a node, except for a file. The longest is a survey, which names each of the node's volumes at
-/// most twice: this holds 16,000 names of the maximum length.
+/// The largest message of a node, except for a file. The longest list the copies of the node's volumes.
 const MAX_REPORT_BYTES: u64 = 8 << 20;
 /// The first bytes of a [`NodeMessage`] that carries a file.
 const WRITE_PREFIX: &[u8] = b"\x81\xa7Request\x81\xa5Write";
@@ -38,7 +39,29 @@ pub enum VolumeJob {
     /// Saves the volumes as they were at one instant.
     Save { backup_id: String, volumes: Vec<JobVolume> },
     /// Installs a volume's data. Existing data is replaced only with `overwrite`.
-    Restore { volume: JobVolume, content: SavedContent, overwrite: bool },
+    Restore {
+        volume: JobVolume,
+        content: SavedContent,
+        overwrite: bool,
+        #[serde(default)]
+        options: RestoreOptions,
+    },
+    /// Reports whether the trash can take the data of all these volumes, which have no keys.
+    CheckTrash(Vec<JobVolume>),
+    /// Lists all copies of volumes on the node.
+    Inventory,
+    /// Makes an entry of the node's trash the volume's data.
+    Recover { volume: JobVolume, claim: String, entry: i64, accept_data_loss: bool },
+}
+
+/// The part of a restore job that older releases neither send nor read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct RestoreOptions {
+    /// `NAMESPACE/NAME` of the volume's claim.
+    pub claim: String,
+    pub saved_at: Option<Timestamp>,
+    /// Whether replaced data is deleted if the trash cannot take it.
+    pub accepts_loss: bool,
 }
 
 /// A volume of a job.
@@ -59,16 +82,27 @@ pub enum JobOutcome {
     Restored,
     /// The volume has data, which was left unchanged.
     Kept,
+    FitsTrash(bool),
+    Inventory(Vec<NodeCopy>),
+    /// The text describes what became of the previous data.
+    Recovered(String),
 }
 
 /// The state of a node's disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct NodeSurvey {
     pub spare_bytes: u64,
+    /// The part of `spare_bytes` that the trash occupies.
+    pub trash_bytes: u64,
     /// The job's volumes that have data on the node.
     pub present: BTreeSet<String>,
     /// The present volumes that a pod has mounted.
     pub in_use: BTreeSet<String>,
+    /// The present volumes that are empty directories.
+    pub empty: BTreeSet<String>,
+    /// The live, staged and trashed copies of the job's volumes. Older releases report none.
+    pub copies: BTreeMap<String, Vec<NodeCopy>>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -42,7 +42,7 @@ pub use catalog::BackupListing;
 pub use coordinator::{BackupCoordinator, BackupOrder, HostedVolume, MAX_PARALLEL_NODES, VolumeHosts};
 pub use error::Error;
 pub use files::{ByteRange, FileStore};
-pub use job::{JOB_VERSION, JobOutcome, JobStream, JobVolume, NodeSurvey, VolumeJob};
+pub use job::{JOB_VERSION, JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
 pub use location::{RepositoryLocation, RepositorySecrets};
 pub use manifest::{BackupManifest, OmittedVolume, SavedContent, SavedVolume, choose, newest_versions};
 pub use repository::{BackupRepository, RepositoryLease};

@@ -9,6 +9,8 @@ mod progress;
 mod report;
 mod repository;
 mod restore;
+mod survey;
+mod versions;
 mod volumes;
 
 use std::fs::{File, OpenOptions};

@@ -117,13 +117,29 @@ fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Reposi
     let refusal = repository.run(node, &["restore"], &["--overwrite-volumes"]).expect_err("the pod runs");
     assert!(refusal.contains("a pod uses the volume") && refusal.contains("nothing was changed"), "{refusal}");
     assert_eq!(content(), "newer");
-    node.kubectl(&["scale", "statefulset", "db", "--replicas=0"]);
-    wait_until("the pod is gone", PATIENCE, || same(node.kubectl(&["get", "pods", "-o=name"]).trim(), ""));
+    stop_database(node);
     repository.run(node, &["restore"], &["--overwrite-volumes=data-db-0", "-n=default"]).expect("an overwrite");
     assert_eq!(content(), "backed up");
+    stop_database(node);
     let replaced = copies(node, "trash").pop().expect("the replaced data");
     node.shoal(&["volume", "recover", "data-db-0", "--copy", &replaced]);
     assert_eq!(content(), "newer");
+
+    node.shoal(&["config", "set", "undo.max_volume_bytes=0"]);
+    let overwrite = |flag: &str| repository.run(node, &["restore"], &["--overwrite-volumes", "-n=default", flag]);
+    wait_until("the trash has no room", PATIENCE, || same(overwrite("--dry-run")?.contains("has no room"), true));
+    let refusal = overwrite("--yes").expect_err("data would be lost");
+    assert!(refusal.contains("--accept-data-loss") && refusal.contains("nothing was changed"), "{refusal}");
+    assert_eq!(content(), "newer");
+    overwrite("--accept-data-loss").expect("an overwrite");
+    assert_eq!(content(), "backed up");
+}
+
+fn stop_database(node: &Machine) {
+    let pods = || node.kubectl(&["get", "pods", "-o=name"]);
+    wait_until("the pod exists", PATIENCE, || same(pods().trim(), "pod/db-0"));
+    node.kubectl(&["scale", "statefulset", "db", "--replicas=0"]);
+    wait_until("the pod is gone", PATIENCE, || same(pods().trim(), ""));
 }
 
 /// The names of the database's copies of one kind.

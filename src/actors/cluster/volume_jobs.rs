@@ -1,5 +1,6 @@
 //! A node's part in backups and restores of its local volumes. Each job arrives on a stream of the mesh.
 
+mod recover;
 mod restore;
 mod save;
 
@@ -24,7 +25,7 @@ use shoal_mesh::sender::Senders;
 use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::storage::local::PROVISIONER;
 use shoal_plan::storage::node_volume;
-use shoal_runtime::volume::{LocalVolumes, NodeVolume};
+use shoal_runtime::volume::{LocalVolumes, NodeVolume, TrashRequest};
 use shoal_world::clock::Clock;
 use shoal_world::task::spawn_bounded;
 
@@ -37,8 +38,9 @@ const COPIES: &str = "backup";
 
 type JobResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
+/// The backup and restore jobs of one node.
 #[derive(Clone)]
-struct VolumeJobs {
+pub struct VolumeJobs {
     /// `None` on a node without a data disk, such as a hollow one.
     worker: Option<Arc<VolumeWorker>>,
 }
@@ -51,7 +53,7 @@ struct VolumeWorker {
 }
 
 /// Accepts jobs from the voters, and removes the copies that an earlier node process left.
-pub fn export(mesh: &Mesh, local: Option<Arc<LocalVolumes>>, clock: Arc<dyn Clock>) {
+pub fn export(mesh: &Mesh, local: Option<Arc<LocalVolumes>>, clock: Arc<dyn Clock>) -> VolumeJobs {
     let worker = local.map(|local| Arc::new(VolumeWorker { local, clock, turn: Mutex::default() }));
     if let Some(worker) = worker.clone().filter(|worker| worker.local.area_path(COPIES).exists()) {
         spawn_bounded(async move {
@@ -59,7 +61,12 @@ pub fn export(mesh: &Mesh, local: Option<Arc<LocalVolumes>>, clock: Arc<dyn Cloc
             worker.remove(&worker.local.area_path(COPIES)).await;
         });
     }
-    mesh.exports().serve_streams(ACTOR, JOB_VERSION..=JOB_VERSION, SENDERS, Arc::new(VolumeJobs { worker }));
+    if let Some(worker) = &worker {
+        spawn_bounded(restore::expire_unfinished(Arc::downgrade(worker)));
+    }
+    let jobs = VolumeJobs { worker };
+    mesh.exports().serve_streams(ACTOR, JOB_VERSION..=JOB_VERSION, SENDERS, Arc::new(jobs.clone()));
+    jobs
 }
 
 /// Opens a stream for one job on `node`.
@@ -71,6 +78,13 @@ pub async fn open(mesh: &Mesh, node: &str) -> Result<Duplex, Status> {
         Err(error) => error.to_string(),
     };
     Err(Status::new(Reason::ServiceUnavailable, message))
+}
+
+impl VolumeJobs {
+    /// Whether a job is transferring a volume.
+    pub fn is_busy(&self) -> bool {
+        self.worker.as_ref().is_some_and(|worker| worker.turn.try_lock().is_err())
+    }
 }
 
 #[async_trait]
@@ -85,6 +99,9 @@ impl Stream for VolumeJobs {
     async fn serve(self: Box<Self>, duplex: Duplex) {
         let stream = Box::new(tokio::io::join(duplex.receive, duplex.send));
         let work = move |job, link| async move {
+            if self.worker.is_none() && matches!(job, VolumeJob::Inventory) {
+                return Ok(JobOutcome::Inventory(Vec::new()));
+            }
             let worker = self.worker.ok_or("this node stores no volume data")?;
             worker.run(job, link).await.map_err(|error| error.to_string())
         };
@@ -105,9 +122,21 @@ impl VolumeWorker {
                 self.remove(&self.local.area_path(COPIES)).await;
                 saved.map(JobOutcome::Saved)
             }
-            VolumeJob::Restore { volume, content, overwrite } => {
+            VolumeJob::Restore { volume, content, overwrite, options } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;
-                self.restore(&volume, content, overwrite, &link).await
+                self.restore(&volume, content, overwrite, options, &link).await
+            }
+            VolumeJob::CheckTrash(volumes) => {
+                let volumes = volumes.iter().map(decode).collect::<JobResult<Vec<_>>>()?;
+                Ok(JobOutcome::FitsTrash(self.local.fits_trash(&volumes).await?))
+            }
+            VolumeJob::Inventory => Ok(JobOutcome::Inventory(self.local.inventory().await?)),
+            VolumeJob::Recover { volume, claim, entry, accept_data_loss } => {
+                let _turn = unless_cancelled(&link, self.turn.lock()).await?;
+                let volume = decode(&volume)?;
+                self.check_not_moving(&volume)?;
+                let request = TrashRequest { claim, now: self.clock.now(), accepts_loss: accept_data_loss };
+                Ok(JobOutcome::Recovered(recover::run(&self.local, &volume, entry, request).await?))
             }
         }
     }

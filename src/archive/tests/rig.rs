@@ -85,7 +85,12 @@ impl Rig {
             fs::create_dir(self.path(to)).unwrap();
         }
         let coordinator = BackupCoordinator::new(self, self.repository.clone(), self.repository.lease_for_reading());
-        self.runtime.block_on(coordinator.restore(&self.volume(&saved.name, to), &saved.content, false, false))?;
+        self.runtime.block_on(coordinator.restore(
+            &self.volume(&saved.name, to),
+            &saved.content,
+            false,
+            Default::default(),
+        ))?;
         Ok(self.path(to))
     }
 
@@ -137,7 +142,7 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
     let open = |volume: &JobVolume| VolumeRepository::new(Arc::new(link.clone()), &volume.name, &volume.key);
     let path = |volume: &JobVolume| PathBuf::from(OsStr::from_bytes(&volume.object));
     match job {
-        VolumeJob::Survey(_) | VolumeJob::Inventory | VolumeJob::Recover { .. } => {
+        VolumeJob::Survey(_) | VolumeJob::CheckTrash(_) | VolumeJob::Inventory | VolumeJob::Recover { .. } => {
             Err(Error::Invalid("unexpected job".into()))
         }
         VolumeJob::Save { backup_id, volumes } => {

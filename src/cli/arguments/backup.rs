@@ -6,6 +6,7 @@ use clap::Args;
 
 use super::ClientFlags;
 use crate::confirm::Confirmation;
+use crate::failure::Failure;
 
 const BACKUP_EXAMPLES: &str = "Examples:
   shoal backup cluster.backup --plain
@@ -55,6 +56,12 @@ pub struct BackupFlags {
     /// With --volumes or `prune`: retain this many backups and delete older ones [default: delete none]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub keep: Option<u16>,
+    /// With --volumes: if the last backup is partial, save only the volumes that it lacks
+    #[arg(long, requires = "volumes")]
+    pub retry: bool,
+    /// With `prune`: also delete the last versions of these PersistentVolumes from expired backups
+    #[arg(long, value_name = "PV,...", value_delimiter = ',', requires_all = ["keep", "repository"])]
+    pub forget_volume: Vec<String>,
     /// How to reach a bucket
     #[command(flatten)]
     pub s3: S3Flags,
@@ -114,8 +121,15 @@ pub struct RestoreFlags {
     /// Replace existing volume data: of these PersistentVolumeClaims ([NAMESPACE/]NAME), or of all. Their pods must be stopped
     #[arg(long, value_name = "PVC,...", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     pub overwrite_volumes: Option<Vec<String>>,
+    /// Take the newest version in any backup: of these PersistentVolumeClaims ([NAMESPACE/]NAME), or of all, also deleted ones
+    #[arg(long, value_name = "PVC,...", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    pub newest_volumes: Option<Vec<String>>,
+    /// Continue even if a node's trash cannot keep overwritten or newer volume data
+    #[arg(long)]
+    pub accept_data_loss: bool,
     /// Give up an interrupted restore: controllers resume on the objects as they are
     #[arg(long, conflicts_with_all = ["file", "dry_run", "keys", "output", "backup", "map_node", "overwrite_volumes"])]
+    #[arg(conflicts_with_all = ["newest_volumes", "accept_data_loss"])]
     pub abandon: bool,
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
@@ -130,6 +144,34 @@ impl BackupFlags {
     pub fn is_list(&self) -> bool {
         let has_keys = self.plain || self.passphrase_file.is_some() || !self.recipient.is_empty();
         !has_keys && matches!(self.file.to_str(), Some("list" | "ls"))
+    }
+}
+
+impl RestoreFlags {
+    /// Whether `claim`, as `NAMESPACE/NAME`, is in the scope of the restore.
+    pub fn includes(&self, claim: &str) -> bool {
+        self.client.namespace.as_deref().is_none_or(|namespace| claim.split('/').next() == Some(namespace))
+    }
+
+    /// Whether a flag with an optional list of claims applies to `claim`.
+    pub fn selects(&self, names: Option<&[String]>, claim: &str) -> bool {
+        names.is_some_and(|names| names.is_empty() || names.iter().any(|name| self.is_named(name, claim)))
+    }
+
+    /// Rejects a value of `flag` that is none of the `claims`.
+    pub fn check_claims(&self, flag: &str, names: Option<&[String]>, claims: &[&str]) -> Result<(), Failure> {
+        let is_unknown =
+            |name: &&String| !claims.iter().any(|claim| self.includes(claim) && self.is_named(name, claim));
+        let Some(name) = names.into_iter().flatten().find(is_unknown) else { return Ok(()) };
+        Err(Failure::usage(format!(
+            "{flag}: the restore includes no local volume of the claim {name:?}; without --namespace, write \
+             NAMESPACE/NAME"
+        )))
+    }
+
+    fn is_named(&self, name: &str, claim: &str) -> bool {
+        let in_namespace = self.client.namespace.as_ref().map(|namespace| format!("{namespace}/{name}"));
+        !name.is_empty() && (claim == name || in_namespace.as_deref() == Some(claim))
     }
 }
 

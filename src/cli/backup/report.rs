@@ -40,8 +40,10 @@ impl RestoreReport {
     }
 
     /// Adds the results for volume data, which replace the plan's notes that the data is missing.
-    pub(super) fn with_volumes(mut self, volumes: Vec<VolumeOutcome>) -> Self {
+    pub(super) fn with_volumes(mut self, volumes: Vec<VolumeOutcome>, notes: &[String]) -> Self {
+        self.notes.extend_from_slice(notes);
         for volume in &volumes {
+            self.notes.extend(volume.note.clone());
             let prefix = format!("{}: ", ObjectKey::new(id::PERSISTENT_VOLUMES, "", &volume.name));
             self.notes.retain(|note| note.strip_prefix(&prefix) != Some(RECREATED_WITHOUT_DATA));
         }

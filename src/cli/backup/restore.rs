@@ -14,14 +14,17 @@ use tokio::time::Instant;
 use super::access::{ApiHosts, is_repository};
 use super::progress::PhaseProgress;
 use super::report::RestoreReport;
-use super::volumes::{ChosenBackup, VolumeRestore, map_nodes};
+use super::survey::find_in_trash;
+use super::versions::ChosenBackup;
+use super::volumes::{VolumeRestore, map_nodes};
 use super::{about, beside, fetch, keys_to_read};
 use crate::arguments::backup::RestoreFlags;
 use crate::client::{self, JSON, Session, escape};
 use crate::failure::Failure;
+use crate::volume::backup_record;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
 use shoal_kube::resource::id;
-use shoal_plan::cluster::restore::mapping::NodeMapping;
+use shoal_plan::cluster::restore::mapping::{NodeMapping, has_data};
 use shoal_plan::cluster::restore::namespace::ReallocatedService;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
@@ -64,12 +67,14 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
             );
         }
         let hosts = ApiHosts::new(&session);
+        let repository = chosen.as_ref().map(|chosen| chosen.repository.clone());
         let mut volumes = chosen.map(|chosen| VolumeRestore::new(&hosts, chosen));
-        let mapping = place_volumes(flags, volumes.as_mut(), &mut backup, &mut current).await?;
+        let (mapping, notes) = place_volumes(flags, &hosts, volumes.as_mut(), &mut backup, &mut current).await?;
         // The plan for a namespace may be rejected, and that must happen before anything is paused.
         if flags.dry_run || flags.confirmation.is_needed() || namespace.is_some() {
             let preview = RestoreReport::of(&make_plan(namespace, &mut backup, &mut current, &mapping)?);
-            let preview = preview.with_volumes(volumes.as_ref().map(VolumeRestore::outcomes).unwrap_or_default());
+            let preview =
+                preview.with_volumes(volumes.as_ref().map(VolumeRestore::outcomes).unwrap_or_default(), &notes);
             if flags.dry_run {
                 return preview.print(flags, &head);
             }
@@ -83,7 +88,10 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         };
         let mut run = RestoreRun::begin(&session, namespace).await?;
         let report = run.apply(backup, &scratch, &mapping).await.inspect_err(|_| run.report_interruption())?;
-        report.with_volumes(outcomes).print(flags, &head)
+        if let Some(repository) = repository {
+            backup_record::update(&session, repository, &path.to_string_lossy()).await;
+        }
+        report.with_volumes(outcomes, &notes).print(flags, &head)
     })
 }
 
@@ -98,26 +106,32 @@ fn open(flags: &RestoreFlags, path: &Path) -> Result<(Box<dyn BackupBytes>, Opti
     if flags.backup.is_some() || flags.overwrite_volumes.is_some() {
         return Err(Failure::usage("--backup and --overwrite-volumes need a repository; a file has no volume data"));
     }
+    if flags.newest_volumes.is_some() {
+        return Err(Failure::usage("--newest-volumes needs a repository; a file has no volume data"));
+    }
     Ok((backup, None))
 }
 
+/// Also returns notes about other copies of the volumes.
 async fn place_volumes(
     flags: &RestoreFlags,
+    hosts: &ApiHosts<'_>,
     volumes: Option<&mut VolumeRestore<'_>>,
     backup: &mut Box<dyn BackupBytes>,
     current: &mut Box<dyn BackupBytes>,
-) -> Result<NodeMapping, Failure> {
-    if volumes.is_none() && flags.map_node.is_empty() {
-        return Ok(NodeMapping::default());
-    }
+) -> Result<(NodeMapping, Vec<String>), Failure> {
     backup.rewind()?;
     let saved = VolumeInventory::read(backup)?;
     let current = VolumeInventory::read(current)?;
     let mut mapping = map_nodes(flags, &saved, &current)?;
     if let Some(volumes) = volumes {
-        volumes.plan(flags, &saved, &current, &mut mapping).await?;
+        let notes = volumes.plan(flags, &saved, &current, &mut mapping).await?;
+        return Ok((mapping, notes));
     }
-    Ok(mapping)
+    let exists = |name: &str| current.local.get(name).is_some_and(|(_, object)| has_data(object));
+    let deleted = saved.local.into_values().map(|(volume, _)| volume);
+    let deleted: Vec<_> = deleted.filter(|volume| flags.includes(&volume.claim) && !exists(&volume.name)).collect();
+    Ok((mapping, find_in_trash(hosts, &deleted, &current).await))
 }
 
 fn make_plan(

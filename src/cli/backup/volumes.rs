@@ -4,42 +4,40 @@
 //! or partial data, even if a volume fails or the command is killed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
-use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
-use super::access::{ApiHosts, read_repository_flags};
+use super::access::ApiHosts;
 use super::progress::describe_size;
+use super::survey::{Holding, MAX_PARALLEL_SURVEYS, candidates, describe_trashed, trash_problem, trashed_after};
+use super::versions::ChosenBackup;
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
-use shoal_archive::{BackupCoordinator, BackupManifest, BackupRepository, HostedVolume, MAX_PARALLEL_NODES};
-use shoal_archive::{NodeSurvey, RepositoryLease, SavedContent, choose};
-use shoal_model::CollectTree as _;
+use shoal_archive::{BackupCoordinator, HostedVolume, MAX_PARALLEL_NODES, NodeSurvey, RestoreOptions, SavedVolume};
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_plan::cluster::restore::mapping::{self, NodeMapping};
-use shoal_plan::cluster::restore::placement::{SurveyedNode, UnplacedVolume, place};
+use shoal_plan::cluster::restore::placement::{UnplacedVolume, place};
 use shoal_plan::storage::moves::ActiveMove;
-
-const MAX_PARALLEL_SURVEYS: usize = 32;
-
-/// One backup of an open repository.
-pub(super) struct ChosenBackup {
-    repository: Arc<BackupRepository>,
-    lease: RepositoryLease,
-    manifest: BackupManifest,
-}
 
 /// The restore of a backup's volume data.
 pub(super) struct VolumeRestore<'a> {
     hosts: &'a ApiHosts<'a>,
     coordinator: BackupCoordinator<'a>,
-    manifest: BackupManifest,
+    /// By the name of the volume.
+    versions: BTreeMap<String, SavedVolume>,
+    /// The volumes that the backup left out on purpose.
+    skipped: BTreeSet<String>,
+    /// By node, from before the transfers.
+    surveys: BTreeMap<String, NodeSurvey>,
     /// The volumes whose data is written, by node.
-    transfers: BTreeMap<String, Vec<(HostedVolume, SavedContent)>>,
+    transfers: BTreeMap<String, Vec<(HostedVolume, SavedVolume)>>,
     /// By the name of the volume.
     outcomes: BTreeMap<String, VolumeOutcome>,
+    /// Whether the restore would destroy data without `--accept-data-loss`.
+    is_refused: bool,
+    notes: Vec<String>,
 }
 
 /// The planned or actual result for one volume.
@@ -52,6 +50,9 @@ pub(super) struct VolumeOutcome {
     /// Set if the action is `Fail`.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// What became of overwritten data.
+    #[serde(skip)]
+    pub note: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -61,29 +62,6 @@ pub(super) enum VolumeAction {
     Overwrite,
     Keep,
     Fail,
-}
-
-impl ChosenBackup {
-    /// Opens the repository and chooses a backup. Also returns the backup's objects.
-    pub(super) fn open(flags: &RestoreFlags, path: &Path) -> Result<(Self, Vec<u8>), Failure> {
-        let (location, secrets) = read_repository_flags(path, flags.passphrase_file.as_deref(), &flags.s3)?;
-        let repository = Arc::new(BackupRepository::open(&location, &secrets, false)?);
-        let lease = repository.lease_for_reading();
-        let listing = repository.list()?;
-        let advice =
-            |why: &str| Failure::new(format!("{why}; run `shoal backup list` on it and choose one with --backup"));
-        // The unreadable backup may be the newest.
-        if let Some(problem) = listing.unreadable.first().filter(|_| flags.backup.is_none()) {
-            return Err(advice(&format!("the repository has an unreadable backup ({problem})")));
-        }
-        let manifest = choose(&listing.backups, flags.backup.as_deref()).map_err(|why| advice(&why))?.clone();
-        eprintln!("using backup {} with {} of volume data", manifest.id, describe_size(manifest.size_bytes()));
-        if let Some(newer) = listing.backups.last().filter(|last| flags.backup.is_none() && last.id != manifest.id) {
-            eprintln!("note: backup {} is newer but partial; --backup selects it", newer.id);
-        }
-        let objects = repository.objects(&listing, &manifest.id)?;
-        Ok((Self { repository, lease, manifest }, objects))
-    }
 }
 
 /// The mapping that `--map-node` asks for, checked against the backup and the cluster.
@@ -110,57 +88,117 @@ pub(super) fn map_nodes(
 impl<'a> VolumeRestore<'a> {
     pub(super) fn new(hosts: &'a ApiHosts<'a>, backup: ChosenBackup) -> Self {
         let coordinator = BackupCoordinator::new(hosts, backup.repository, backup.lease);
-        Self { hosts, coordinator, manifest: backup.manifest, transfers: BTreeMap::new(), outcomes: BTreeMap::new() }
+        Self {
+            hosts,
+            coordinator,
+            versions: backup.manifest.volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect_tree(),
+            skipped: backup.manifest.skipped.into_iter().map(|volume| volume.name).collect_tree(),
+            surveys: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            is_refused: false,
+            notes: backup.notes,
+        }
     }
 
-    /// Decides about each volume, and adds its node to `mapping`. Nothing is changed yet.
+    /// Decides about each volume, and adds its node to `mapping`. Nothing is changed yet. Returns notes for the user.
     pub(super) async fn plan(
         &mut self,
         flags: &RestoreFlags,
         saved: &VolumeInventory,
         current: &VolumeInventory,
         mapping: &mut NodeMapping,
-    ) -> Result<(), Failure> {
-        let prefix = flags.client.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
-        let volumes: Vec<HostedVolume> = saved.local.values().map(|(volume, _)| volume.clone()).collect();
-        let volumes: Vec<_> = volumes.into_iter().filter(|volume| volume.claim.starts_with(&prefix)).collect();
-        let contents: BTreeMap<String, SavedContent> =
-            self.manifest.volumes.iter().map(|volume| (volume.name.clone(), volume.content.clone())).collect_tree();
+    ) -> Result<Vec<String>, Failure> {
+        let volumes = saved.local.values().map(|(volume, _)| volume);
+        let volumes: Vec<_> = volumes.filter(|volume| flags.includes(&volume.claim)).cloned().collect();
         let unplaced = volumes.iter().map(|volume| UnplacedVolume {
             name: volume.name.clone(),
             saved_node: volume.node.clone(),
             current_node: current.local.get(&volume.name).map(|(volume, _)| volume.node.clone()),
-            disk_bytes: contents.get(&volume.name).map_or(0, |content| content.disk_bytes),
+            disk_bytes: self.versions.get(&volume.name).map_or(0, |version| version.content.disk_bytes),
         });
         let unplaced: Vec<_> = unplaced.collect();
-        let is_unknown = |name: &&String| !volumes.iter().any(|volume| is_named(flags, name, volume));
-        if let Some(name) = flags.overwrite_volumes.iter().flatten().find(is_unknown) {
-            return Err(Failure::usage(format!(
-                "--overwrite-volumes: the restore includes no local volume of the claim {name:?}; without --namespace, \
-                 write NAMESPACE/NAME"
-            )));
-        }
-        let surveys = self.survey(&volumes, current).await;
-        let nodes = surveys.iter().map(|(name, NodeSurvey { spare_bytes, present, .. })| {
-            let is_schedulable = current.nodes.get(name) == Some(&true);
-            (name.clone(), SurveyedNode { spare_bytes: *spare_bytes, present: present.clone(), is_schedulable })
-        });
-        let nodes: BTreeMap<_, _> = nodes.collect_tree();
+        let claims: Vec<_> = volumes.iter().map(|volume| volume.claim.as_str()).collect();
+        flags.check_claims("--overwrite-volumes", flags.overwrite_volumes.as_deref(), &claims)?;
+        self.surveys = self.survey(&volumes, current).await;
+        let nodes = candidates(&self.surveys, &self.versions, current);
         mapping.placed = place(&unplaced, mapping, &nodes).map_err(Failure::new)?;
         for volume in volumes {
             // A volume that was not provisioned yet has no data to restore.
             let had_data = saved.local.get(&volume.name).is_some_and(|(_, object)| mapping::has_data(object));
             let Some(node) = mapping.placed.get(&volume.name).filter(|_| had_data).cloned() else { continue };
-            let content = contents.get(&volume.name);
-            let volume = HostedVolume { node, ..volume };
-            let decision = decide(flags, &volume, surveys.get(&volume.node), content.is_some(), current);
-            let is_written = matches!(decision, Ok(VolumeAction::Restore | VolumeAction::Overwrite));
-            self.outcomes.insert(volume.name.clone(), VolumeOutcome::new(&volume, decision));
-            if let Some(content) = content.filter(|_| is_written) {
-                self.transfers.entry(volume.node.clone()).or_default().push((volume, content.clone()));
+            self.plan_volume(flags, HostedVolume { node, ..volume }, current).await;
+        }
+        if !flags.accept_data_loss {
+            self.refuse_losses().await;
+        }
+        Ok(std::mem::take(&mut self.notes))
+    }
+
+    async fn plan_volume(&mut self, flags: &RestoreFlags, volume: HostedVolume, current: &VolumeInventory) {
+        let HostedVolume { name, claim, node, .. } = &volume;
+        let version = self.versions.get(name);
+        let survey = self.surveys.get(node);
+        let holding = survey.map(|survey| Holding::of(survey, name, version));
+        let is_excluded = version.is_none() && self.skipped.contains(name);
+        let selection = flags.overwrite_volumes.as_deref().filter(|names| !(is_excluded && names.is_empty()));
+        let mut decision = decide(flags.selects(selection, claim), &volume, survey, version.is_some(), current);
+        if decision == Ok(VolumeAction::Keep) && matches!(holding, Some(Holding::Blank | Holding::Unrelated)) {
+            if holding == Some(Holding::Blank)
+                && decide(true, &volume, survey, true, current).is_ok()
+                && trash_problem(self.hosts, node, std::slice::from_ref(&volume)).await.is_none()
+            {
+                decision = Ok(VolumeAction::Overwrite);
+            } else {
+                self.notes.push(format!(
+                    "volume {name} ({claim}) was recreated on node {node}, and may have none of the backup's data"
+                ));
             }
         }
-        Ok(())
+        for (holder, survey) in &self.surveys {
+            let newer = trashed_after(survey, name, self.saved_time(name));
+            self.notes.extend(newer.into_iter().map(|copy| describe_trashed(holder, &volume, "newer", copy)));
+        }
+        if is_excluded && matches!(holding, Some(Holding::Nothing | Holding::Staged)) {
+            self.notes.push(format!(
+                "volume {name} ({claim}) was left out of the backup and has no data; its pods wait until the claim is \
+                 recreated"
+            ));
+            return;
+        }
+        let is_written = matches!(decision, Ok(VolumeAction::Restore | VolumeAction::Overwrite));
+        self.outcomes.insert(name.clone(), VolumeOutcome::new(&volume, decision));
+        if let Some(version) = version.filter(|_| is_written) {
+            self.transfers.entry(node.clone()).or_default().push((volume, version.clone()));
+        }
+    }
+
+    fn saved_time(&self, name: &str) -> &str {
+        self.versions.get(name).map_or("", |version| version.time.as_str())
+    }
+
+    /// Fails the volumes of each node whose trash would not keep the overwritten data, or would lose newer data.
+    async fn refuse_losses(&mut self) {
+        for (node, transfers) in &self.transfers {
+            let Some(survey) = self.surveys.get(node) else { continue };
+            let needed =
+                transfers.iter().fold(survey.trash_bytes, |sum, (_, one)| sum.saturating_add(one.content.disk_bytes));
+            let has_newer =
+                survey.copies.keys().any(|name| !trashed_after(survey, name, self.saved_time(name)).is_empty());
+            let mut volumes: Vec<_> = transfers.iter().map(|(volume, _)| volume.clone()).collect();
+            let problem = if has_newer && survey.trash_bytes > 0 && needed >= survey.spare_bytes {
+                Some("the node has no space for it beside the newer data in its trash")
+            } else {
+                volumes.retain(|volume| survey.present.contains(&volume.name));
+                trash_problem(self.hosts, node, &volumes).await
+            };
+            let Some(problem) = problem else { continue };
+            self.is_refused = true;
+            for volume in volumes {
+                let error = format!("{problem}; with --accept-data-loss that data is lost");
+                self.outcomes.insert(volume.name.clone(), VolumeOutcome::new(&volume, Err(error)));
+            }
+        }
     }
 
     pub(super) fn outcomes(&self) -> Vec<VolumeOutcome> {
@@ -172,22 +210,24 @@ impl<'a> VolumeRestore<'a> {
     /// With `--overwrite-volumes`, any failure is an error. The objects must then not be restored: a volume that kept its
     /// data does not hold its pod back, so the pod would start on volumes of different times.
     pub(super) async fn run(self, flags: &RestoreFlags) -> Result<Vec<VolumeOutcome>, Failure> {
+        let needs_all = self.is_refused || flags.overwrite_volumes.is_some();
+        let verb = if flags.overwrite_volumes.is_some() { "overwritten" } else { "restored" };
         let check = |outcomes: Vec<VolumeOutcome>, is_done: bool, consequence: &str| {
-            if flags.overwrite_volumes.is_none() || outcomes.iter().all(|outcome| outcome.action != VolumeAction::Fail)
-            {
+            if !needs_all || outcomes.iter().all(|outcome| outcome.action != VolumeAction::Fail) {
                 return Ok(outcomes);
             }
             let shown = outcomes.iter().filter(|outcome| is_done || outcome.action == VolumeAction::Fail);
             shown.for_each(|outcome| eprintln!("{}", outcome.describe(true)));
-            Err(Failure::new(format!("not all volumes can be overwritten; {consequence}")))
+            Err(Failure::new(format!("not all volumes can be {verb}; {consequence}")))
         };
         check(self.outcomes(), false, "nothing was changed")?;
         let consequence = "no object was restored. Keep the pods stopped, fix the cause and run the command again";
-        check(self.transfer().await, true, consequence)
+        check(self.transfer(flags.accept_data_loss).await, true, consequence)
     }
 
-    async fn transfer(mut self) -> Vec<VolumeOutcome> {
-        let nodes: Vec<_> = self.transfers.values().map(|volumes| self.restore_on_node(volumes)).collect();
+    async fn transfer(mut self, accepts_loss: bool) -> Vec<VolumeOutcome> {
+        let nodes: Vec<_> =
+            self.transfers.values().map(|volumes| self.restore_on_node(volumes, accepts_loss)).collect();
         let finished: Vec<_> = stream::iter(nodes).buffer_unordered(MAX_PARALLEL_NODES).concat().await;
         self.outcomes.extend(finished.into_iter().map(|outcome| (outcome.name.clone(), outcome)));
         self.hosts.erase_progress();
@@ -195,17 +235,32 @@ impl<'a> VolumeRestore<'a> {
         self.outcomes.into_values().collect()
     }
 
-    async fn restore_on_node(&self, volumes: &[(HostedVolume, SavedContent)]) -> Vec<VolumeOutcome> {
+    async fn restore_on_node(&self, volumes: &[(HostedVolume, SavedVolume)], accepts_loss: bool) -> Vec<VolumeOutcome> {
         let mut outcomes = Vec::new();
-        for (volume, content) in volumes {
+        for (volume, SavedVolume { content, time, .. }) in volumes {
             let planned = self.outcomes.get(&volume.name).map_or(VolumeAction::Restore, |outcome| outcome.action);
             self.hosts.erase_progress();
             eprintln!("restoring {} of {} on node {}", describe_size(content.size_bytes), volume.claim, volume.node);
-            let result = self.coordinator.restore(volume, content, planned == VolumeAction::Overwrite).await;
+            let options =
+                RestoreOptions { claim: volume.claim.clone(), saved_at: Timestamp::parse(time), accepts_loss };
+            let result = self.coordinator.restore(volume, content, planned == VolumeAction::Overwrite, options).await;
             let action = result.map(|is_written| if is_written { planned } else { VolumeAction::Keep });
-            outcomes.push(VolumeOutcome::new(volume, action));
+            let note = if action == Ok(VolumeAction::Overwrite) { self.find_overwritten(volume).await } else { None };
+            outcomes.push(VolumeOutcome { note, ..VolumeOutcome::new(volume, action) });
         }
         outcomes
+    }
+
+    async fn find_overwritten(&self, volume: &HostedVolume) -> Option<String> {
+        let HostedVolume { name, claim, node, .. } = volume;
+        let before = trashed_after(self.surveys.get(node)?, name, "");
+        let survey = self.coordinator.survey(node, std::slice::from_ref(volume)).await.ok()?;
+        let added =
+            trashed_after(&survey, name, "").into_iter().find(|copy| before.iter().all(|old| old.id != copy.id));
+        Some(match added {
+            Some(copy) => describe_trashed(node, volume, "the overwritten", copy),
+            None => format!("the overwritten data of volume {name} ({claim}) was not kept"),
+        })
     }
 
     /// Surveys all nodes, or only those of the volumes if none of them needs a node.
@@ -224,15 +279,9 @@ impl<'a> VolumeRestore<'a> {
     }
 }
 
-/// Whether `name`, a value of `--overwrite-volumes`, is the claim of `volume`.
-fn is_named(flags: &RestoreFlags, name: &str, volume: &HostedVolume) -> bool {
-    let in_namespace = flags.client.namespace.as_ref().map(|namespace| format!("{namespace}/{name}"));
-    !name.is_empty() && (volume.claim == name || in_namespace.as_ref() == Some(&volume.claim))
-}
-
 /// `survey` is that of the volume's node; `None` if the node did not respond.
 fn decide(
-    flags: &RestoreFlags,
+    may_overwrite: bool,
     volume: &HostedVolume,
     survey: Option<&NodeSurvey>,
     is_in_backup: bool,
@@ -240,8 +289,6 @@ fn decide(
 ) -> Result<VolumeAction, String> {
     let live = current.local.get(&volume.name);
     let stays = live.is_some_and(|(live, _)| live.node == volume.node);
-    let is_selected = |names: &Vec<String>| names.is_empty() || names.iter().any(|name| is_named(flags, name, volume));
-    let may_overwrite = flags.overwrite_volumes.as_ref().is_some_and(is_selected);
     let problem = match survey.map(|survey| survey.present.contains(&volume.name)) {
         None => "the node did not respond",
         Some(_) if stays && live.is_some_and(|(_, object)| mapping::is_reclaimed(object)) => {
@@ -265,7 +312,14 @@ fn decide(
 impl VolumeOutcome {
     fn new(volume: &HostedVolume, result: Result<VolumeAction, String>) -> Self {
         let HostedVolume { name, claim, node, .. } = volume.clone();
-        Self { name, claim, node, action: result.clone().unwrap_or(VolumeAction::Fail), error: result.err() }
+        Self {
+            name,
+            claim,
+            node,
+            action: result.clone().unwrap_or(VolumeAction::Fail),
+            error: result.err(),
+            note: None,
+        }
     }
 
     /// One line for the user, about a plan or, with `is_done`, a result.

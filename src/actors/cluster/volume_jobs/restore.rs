@@ -1,29 +1,64 @@
-//! Installs saved data on a node.
+//! Installs saved data on a node. The staged data of an interrupted restore stays, and the next one continues it.
 
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use super::{JobResult, VolumeWorker, decode, repository};
-use shoal_archive::{ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, SavedContent};
-use shoal_runtime::volume::NodeVolume;
+use shoal_archive::{ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, RestoreOptions, SavedContent};
+use shoal_model::Timestamp;
+use shoal_procedure::copies::{CopyLabel, CopyPlace, DataIdentity};
+use shoal_runtime::volume::{LocalVolumes, NodeVolume, TrashRequest};
+use shoal_transfer::used_bytes;
 use shoal_world::task::spawn_blocking;
 
-/// The area for data that a restore replaces, until the new data is installed.
-const REPLACED: &str = "replaced";
 /// The area in which a running move keeps a file with the volume's name.
 const MOVES: &str = "moves";
+/// With the ID of a tree, the origin of staged data that is incomplete. Its time is that of the last attempt.
+const UNFINISHED: &str = "restoring:";
+const UNFINISHED_LIFETIME: Duration = Duration::from_hours(24);
+const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Removes the data of restores that were not resumed, until the node stops.
+pub(super) async fn expire_unfinished(worker: Weak<VolumeWorker>) {
+    loop {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        let Some(worker) = worker.upgrade() else { return };
+        let _turn = worker.turn.lock().await;
+        let copies = worker.local.inventory().await.unwrap_or_default();
+        for copy in copies.iter().filter(|copy| copy.place == CopyPlace::Staged) {
+            let path = Path::new(&copy.path);
+            if let Ok(Some(label)) = worker.local.label(path).await
+                && label.origin.starts_with(UNFINISHED)
+                && worker.clock.now().since(label.time) >= UNFINISHED_LIFETIME
+            {
+                worker.remove(path).await;
+            }
+        }
+    }
+}
 
 impl VolumeWorker {
     pub(super) async fn survey(&self, volumes: Vec<JobVolume>) -> JobResult<NodeSurvey> {
         let local = self.local.clone();
-        let measure = move || -> io::Result<u64> { Ok(local.spare_bytes()? + local.trash().bytes()?) };
-        let mut survey = NodeSurvey { spare_bytes: spawn_blocking(measure).await??, ..NodeSurvey::default() };
+        let measure = move || -> io::Result<_> { Ok((local.spare_bytes()?, local.trash().bytes()?)) };
+        let (free_bytes, trash_bytes) = spawn_blocking(measure).await??;
+        let mut survey = NodeSurvey { spare_bytes: free_bytes + trash_bytes, trash_bytes, ..NodeSurvey::default() };
+        let mut copies = self.local.inventory().await?;
+        copies.retain(|copy| copy.place != CopyPlace::Snapshot);
         for job_volume in volumes {
-            let has_data = |volume: &NodeVolume| self.local.path(volume).is_ok_and(|path| path.exists());
-            let Some(volume) = decode(&job_volume).ok().filter(has_data) else { continue };
+            let Some(volume) = decode(&job_volume).ok() else { continue };
+            for copy in copies.extract_if(.., |copy| copy.volume == volume.handle) {
+                survey.copies.entry(job_volume.name.clone()).or_default().push(copy);
+            }
+            let Some(path) = self.local.path(&volume).ok().filter(|path| path.exists()) else { continue };
             if !self.local.users(&volume).await?.is_empty() {
                 survey.in_use.insert(job_volume.name.clone());
+            }
+            if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
+                survey.empty.insert(job_volume.name.clone());
             }
             survey.present.insert(job_volume.name);
         }
@@ -35,6 +70,7 @@ impl VolumeWorker {
         job_volume: &JobVolume,
         content: SavedContent,
         overwrite: bool,
+        options: RestoreOptions,
         link: &JobLink,
     ) -> JobResult<JobOutcome> {
         let volume = decode(job_volume)?;
@@ -48,46 +84,59 @@ impl VolumeWorker {
         if overwrite && !self.local.users(&volume).await?.is_empty() {
             return Err("a pod uses the volume; stop it before you overwrite the data".into());
         }
-        let local = self.local.clone();
-        // This may delete data from the trash.
-        spawn_blocking(move || local.check_space(content.disk_bytes)).await??;
         let repository = repository(job_volume, link)?;
-        let staged = self.local.stage(&volume).await?;
-        let destination = staged.clone();
-        let meter = self.space_meter(link);
+        let unrecorded = || DataIdentity { volume: volume.handle.clone(), created: Timestamp(0) };
+        let data = content.data.clone().unwrap_or_else(unrecorded);
+        let time = options.saved_at.unwrap_or_else(|| self.clock.now());
+        let finished = CopyLabel { data: data.clone(), time, origin: format!("backup:{}", content.tree) };
+        let unfinished = CopyLabel { data, time: self.clock.now(), origin: format!("{UNFINISHED}{}", content.tree) };
+        let staged = self.local.staged_path(&volume)?;
         let restored = async {
+            self.stage_or_resume(&volume, &unfinished, content.disk_bytes).await?;
+            let destination = staged.clone();
+            let meter = self.space_meter(link);
             spawn_blocking(move || repository.restore(&content, &destination, &meter)).await??;
             self.check_not_moving(&volume)?;
-            self.install(&volume, &staged, overwrite).await
+            self.local.set_label(&staged, finished).await?;
+            if overwrite {
+                let request =
+                    TrashRequest { claim: options.claim, now: self.clock.now(), accepts_loss: options.accepts_loss };
+                self.local.replace(&volume, &staged, request).await?;
+            } else {
+                self.local.install(&volume, &staged).await?;
+            }
+            JobResult::Ok(JobOutcome::Restored)
         };
         let restored = restored.await;
-        if restored.is_err() {
+        // A failure of the repository also ends the connection. After one of this node, the space is needed more.
+        if restored.is_err() && link.is_cancelled() && self.is_resumable(&staged, &unfinished).await {
+            self.local.set_label(&staged, CopyLabel { time: self.clock.now(), ..unfinished }).await?;
+        } else if restored.is_err() {
             self.remove(&staged).await;
         }
-        restored.map(|()| JobOutcome::Restored)
+        restored
     }
 
-    /// The old data is deleted only after the new data is durable under the volume's name.
-    async fn install(&self, volume: &NodeVolume, staged: &Path, overwrite: bool) -> JobResult<()> {
-        let old = self.local.area_path(REPLACED).join(staged.file_name().unwrap_or_default());
-        let is_replacing = overwrite && self.local.path(volume)?.try_exists()?;
-        if is_replacing {
-            self.local.area(REPLACED)?;
-            self.local.remove(&old).await?;
-            self.local.set_aside(volume, &old).await?;
-        }
-        if let Err(error) = self.local.install(volume, staged).await {
-            if is_replacing && let Err(error) = self.local.install(volume, &old).await {
-                tracing::error!(%error, path = %old.display(), "failed to put back the data that a restore set aside");
+    async fn stage_or_resume(&self, volume: &NodeVolume, label: &CopyLabel, disk_bytes: u64) -> JobResult<()> {
+        let staged = self.local.staged_path(volume)?;
+        if !self.is_resumable(&staged, label).await {
+            self.local.stage(volume).await?;
+            if LocalVolumes::is_image(volume) {
+                File::create_new(&staged)?;
             }
-            return Err(error.into());
         }
-        self.remove(&old).await;
-        Ok(())
+        self.local.set_label(&staged, label.clone()).await?;
+        let local = self.local.clone();
+        // This may delete data from the trash.
+        Ok(spawn_blocking(move || local.check_space(disk_bytes.saturating_sub(used_bytes(&staged)?))).await??)
+    }
+
+    async fn is_resumable(&self, staged: &Path, unfinished: &CopyLabel) -> bool {
+        self.local.label(staged).await.ok().flatten().is_some_and(|label| label.origin == unfinished.origin)
     }
 
     /// A move stages its copy at the same path as a restore, and then deletes the source.
-    fn check_not_moving(&self, volume: &NodeVolume) -> JobResult<()> {
+    pub(super) fn check_not_moving(&self, volume: &NodeVolume) -> JobResult<()> {
         if self.local.area_path(MOVES).join(&volume.handle).try_exists()? {
             return Err("the volume is moving".into());
         }
