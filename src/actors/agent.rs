@@ -43,6 +43,7 @@ pub mod tokens;
 mod unreadable;
 mod volume_images;
 pub mod volume_move;
+mod volume_recovery;
 mod volume_snapshots;
 mod volume_trash;
 

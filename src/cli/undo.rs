@@ -65,6 +65,7 @@ pub fn undo(flags: &UndoFlags) -> Result<ExitCode, Failure> {
             dry_run: flags.dry_run,
             force: flags.force,
             allow_empty_volumes: flags.allow_empty_volumes,
+            accept_data_loss: flags.accept_data_loss,
             ..identify(&session, &flags.object).await?
         };
         repeat_until_decided(&session, flags, request).await

@@ -154,6 +154,18 @@ impl ChangeLog {
         self.journal(&key).lock().insert(key, change);
     }
 
+    /// Removes the changes that `is_purged` selects.
+    pub(crate) fn remove_where(&self, is_purged: &dyn Fn(&ObjectKey, &ObjectChange) -> bool) {
+        for journal in [&self.owners, &self.dependents] {
+            let mut journal = journal.lock();
+            let purged = journal.changes.iter().filter(|((key, _), change)| is_purged(key, change));
+            let revisions: Vec<Revision> = purged.map(|((_, revision), _)| *revision).collect();
+            for revision in revisions {
+                journal.remove(revision);
+            }
+        }
+    }
+
     fn journal(&self, key: &ObjectKey) -> &Defragmented<Journal> {
         if DEPENDENT_RESOURCES.iter().any(|resource| key.is(*resource)) { &self.dependents } else { &self.owners }
     }

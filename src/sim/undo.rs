@@ -3,6 +3,7 @@
 //!
 //! The run without crashes is copied at every step, twice. In one copy the undo is killed, and in the other the node
 //! loses power; the user then runs the undo again. In half of the runs another user has taken one of the names.
+//! In one more run a restore from a backup has brought back the objects without their data.
 
 mod cluster;
 pub mod faults;
@@ -46,24 +47,28 @@ pub fn run(seed: u64) -> (Result<String, Breach>, String) {
     let roots = [key(NAMESPACES, "", NAMESPACE), key(DEFINITIONS, "", DATABASES), key(DATABASES, NAMESPACE, "main")];
     let mut trace = Vec::new();
     let mut crashes = 0;
-    for (root, is_name_taken) in roots.iter().flat_map(|root| [(root, false), (root, true)]) {
+    let plain = roots.iter().flat_map(|root| [(root, false, false), (root, true, false)]);
+    for (root, is_name_taken, has_backup) in plain.chain(roots.first().map(|root| (root, false, true))) {
         let rng = ChaCha8Rng::seed_from_u64(rng.next_u64());
         let cluster = ModelCluster::new(is_name_taken);
         let mut run = UndoRun { cluster, rng, planted: &planted, root: root.clone(), group: None, planned: Vec::new() };
-        let result = run.crash_at_every_step(&mut crashes);
+        let result = run.crash_at_every_step(has_backup, &mut crashes);
         trace.append(&mut run.cluster.trace);
         if let Err(what) = result {
             let tail = trace.get(trace.len().saturating_sub(TAIL)..).unwrap_or_default().join("\n");
             return (Err(Breach { what, tail }), trace.join("\n") + "\n");
         }
     }
-    (Ok(format!("{} undos, {crashes} crashes", 2 * roots.len())), trace.join("\n") + "\n")
+    (Ok(format!("{} undos, {crashes} crashes", 2 * roots.len() + 1)), trace.join("\n") + "\n")
 }
 
 impl UndoRun<'_> {
     /// After a failure, `self` is the failing copy.
-    fn crash_at_every_step(&mut self, crashes: &mut usize) -> Result<(), String> {
+    fn crash_at_every_step(&mut self, has_backup: bool, crashes: &mut usize) -> Result<(), String> {
         self.cluster.delete_by_user(&self.root);
+        while has_backup && !self.cluster.restore_backup() {
+            self.cluster.step(self.rng.next_u64())?;
+        }
         // The user may notice the mistake while the deletion is still in progress.
         for _ in 0..self.rng.next_u64() % 60 {
             self.cluster.step(self.rng.next_u64())?;
@@ -186,10 +191,14 @@ impl UndoRun<'_> {
                 self.cluster.patch(&entry.key, &patch, "the undo attaches the owners of");
             }
             (RestoreAction::CreateVolumeFromTrash, Some(volume)) if volume.is(VOLUMES) => {
-                let object = body::volume_from_trash(volume, self.cluster.saved(volume));
+                let object = body::volume_from_trash(volume, self.cluster.saved(volume), &member.trash_source());
                 if self.cluster.object(&volume.key).is_none() {
                     self.cluster.restore(&volume.key, object, &format!("volume-{}", volume.revision));
                 }
+            }
+            (RestoreAction::RecoverData, Some(volume)) => {
+                let patch = body::recovery_patch(&self.cluster.get(&volume.key), &member.trash_source(), false);
+                self.cluster.patch(&volume.key, &patch, "the undo requests the data of");
             }
             _ => return Err(format!("INV-N4: the planner chose {action:?} for {}, whose data exists", entry.key)),
         }

@@ -80,6 +80,14 @@ fn undo_reverts_one_update_also_after_a_crash() {
     assert_eq!(found.status.code(), Some(1), "{found:?}");
     shoal(&node, "undo --purge secret/db");
     assert!(items(&node, "secret/db").is_empty());
+    kubectl(&node, "create deployment api --image=none --replicas=0");
+    kubectl(&node, "set env deployment/api PASSWORD=leaked");
+    kubectl(&node, "set env deployment/api PASSWORD-");
+    let changes = || kubectl(&node, "get --raw=/shoal/v1/explain/changes?resource=deployments.apps&namespace=default");
+    assert!(changes().contains("leaked"));
+    shoal(&node, "undo --purge deployment/api");
+    kubectl(&node, "set env deployment/api NOTE=afterwards");
+    assert!(!changes().contains("leaked") && changes().contains("afterwards"), "{}", changes());
     shoal(&node, "config set undo.keep=0s");
     node.eventually(
         &["get", "--raw=/shoal/v1/undo/history?resource=deployments.apps&namespace=default&name=web"],
@@ -141,6 +149,7 @@ fn undo_passes_rbac_and_admission_and_keeps_tenants_apart() {
     let as_node = ["get", "--raw=/shoal/v1/undo/deletions", "--as=system:node:node-a", "--as-group=system:nodes"];
     assert!(node.try_kubectl(&as_node).is_err_and(|message| message.contains("nodes cannot")));
 
+    check_earlier_objects_need_list(&node, &jane);
     grant_jane(&node, "edit", "create");
     assert_refused(&node, &format!("undo configmap/plans {jane}"), "has no history");
     assert_refused(&node, &format!("undo --purge configmap/plans {jane}"), "has no history");
@@ -150,6 +159,8 @@ fn undo_passes_rbac_and_admission_and_keeps_tenants_apart() {
     kubectl(&node, "-n shop delete quota/none");
     shoal(&node, &format!("undo configmap/own {jane}"));
     assert_eq!(items(&node, "configmap/own -n shop")[0]["user"], "jane");
+
+    check_purge_verb(&node, &jane);
 
     // The administrator sees the objects of both tenants, and purges only one.
     kubectl(&node, "-n shop create configmap plans");
@@ -161,4 +172,37 @@ fn undo_passes_rbac_and_admission_and_keeps_tenants_apart() {
         ),
     );
     assert_eq!(items(&node, "configmap/plans -n shop").len(), 2);
+}
+
+/// Lets jane use `verb` on `resource` in the namespace `shop`.
+fn grant_verb(node: &Node, verb: &str, resource: &str) {
+    node.apply(&format!(
+        "apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {{name: {verb}, namespace: shop}}\n\
+         rules: [{{apiGroups: [''], resources: [{resource}], verbs: [{verb}]}}]\n"
+    ));
+    kubectl(node, &format!("-n shop create rolebinding {verb} --role={verb} --user=jane"));
+    node.eventually(&["-n", "shop", "auth", "can-i", verb, resource, "--as=jane"], |said| said.trim() == "yes");
+}
+
+/// The Secret `hidden` has been created and deleted.
+fn check_earlier_objects_need_list(node: &Node, jane: &str) {
+    let deletion = items(node, "secret/hidden -n shop")[0]["revision"].clone();
+    kubectl(node, "-n shop create secret generic hidden");
+    grant_verb(node, "get", "secrets");
+    assert_eq!(items(node, &format!("secret/hidden {jane}")).len(), 1);
+    assert_refused(node, &format!("undo secret/hidden --revision {deletion} {jane}"), "has no revision");
+    grant_verb(node, "list", "secrets");
+    assert_eq!(items(node, &format!("secret/hidden {jane}")).len(), 3);
+}
+
+fn check_purge_verb(node: &Node, jane: &str) {
+    let purge = format!("undo --purge configmap/own {jane}");
+    let preview = format!("{purge} --dry-run");
+    shoal(node, &preview);
+    shoal(node, "config set undo.require_purge_verb=true");
+    node.eventually(&["get", "namespace/shop"], |_| try_shoal(node, &preview).is_err());
+    assert_refused(node, &purge, "cannot purge");
+    grant_verb(node, "purge", "configmaps");
+    shoal(node, &purge);
+    assert!(items(node, "configmap/own -n shop").is_empty());
 }

@@ -204,8 +204,11 @@ pub struct UndoFlags {
     /// Restore a PersistentVolumeClaim with an empty volume if its data is gone
     #[arg(long)]
     pub allow_empty_volumes: bool,
+    /// Replace the current data of a volume even if the trash has no space to keep it
+    #[arg(long)]
+    pub accept_data_loss: bool,
     /// Instead of undoing, forget the object's history, everything that was deleted with it, and their volume data
-    #[arg(long, conflicts_with_all = ["force", "allow_empty_volumes"])]
+    #[arg(long, conflicts_with_all = ["force", "allow_empty_volumes", "accept_data_loss"])]
     pub purge: bool,
     /// How long to wait for terminating objects and for volumes
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration::or_seconds)]

@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 
 use super::entry::HistoryEntry;
 use super::resources::{
-    CLAIMS, EPHEMERAL, FROM_TRASH, JOBS, OWNERS_PENDING, PODS, PURGE, SERVICES, VOLUME_SOURCE, VOLUME_STATE, VOLUMES,
-    items, text,
+    ACCEPT_DATA_LOSS, CLAIMS, EPHEMERAL, JOBS, OWNERS_PENDING, PODS, PURGE, RECOVERED, RECOVERY_REPORT,
+    RECOVERY_REQUEST, SERVICES, VOLUME_SOURCE, VOLUME_STATE, VOLUMES, annotation, items, text,
 };
 
 const METADATA: &str = "/metadata";
@@ -104,23 +104,49 @@ pub fn account_patch(mut saved: Value, live: &Value) -> Value {
     saved
 }
 
-/// A PersistentVolume that its node fills from the trash.
-pub fn volume_from_trash(entry: &HistoryEntry, saved: Value) -> Value {
+/// A PersistentVolume that its node fills from the trash entry `source`.
+pub fn volume_from_trash(entry: &HistoryEntry, saved: Value, source: &str) -> Value {
     debug_assert!(entry.is(VOLUMES));
     let mut volume = new_object(entry, saved, &|_| OwnerFate::Gone);
     // A saved request would start a move that the user no longer wants.
     if let Some(annotations) = volume.pointer_mut(ANNOTATIONS).and_then(Value::as_object_mut) {
         annotations.retain(|name, _| !name.starts_with("local.shoal.dev/move"));
     }
+    remove(&mut volume, ANNOTATIONS, &[RECOVERY_REQUEST, RECOVERY_REPORT, ACCEPT_DATA_LOSS]);
     annotate(&mut volume, VOLUME_STATE, "populating");
-    annotate(&mut volume, VOLUME_SOURCE, &format!("{FROM_TRASH}:{}", entry.key.name));
+    annotate(&mut volume, VOLUME_SOURCE, source);
     volume
 }
 
-/// The merge patch after which the node provisions `live` like a new volume.
-pub fn empty_volume_patch(live: &Value) -> Value {
-    let version = text(live, "/metadata/resourceVersion");
-    json!({ "metadata": { "resourceVersion": version, "annotations": { VOLUME_STATE: null, VOLUME_SOURCE: null } } })
+/// The merge patch after which the node provisions `live` like a new volume, which then stands for the trash entry `source`.
+pub fn empty_volume_patch(live: &Value, source: &str) -> Value {
+    annotations_patch(
+        live,
+        json!({ VOLUME_STATE: null, VOLUME_SOURCE: null, RECOVERY_REQUEST: source, RECOVERY_REPORT: RECOVERED }),
+    )
+}
+
+/// The merge patch that asks the node of `live` for the trash entry `source`. A provisioned volume keeps its state, so
+/// that it stays usable whatever becomes of the request.
+pub fn recovery_patch(live: &Value, source: &str, accepts_loss: bool) -> Value {
+    let mut changes =
+        json!({ RECOVERY_REQUEST: null, RECOVERY_REPORT: null, ACCEPT_DATA_LOSS: accepts_loss.then_some(source) });
+    if annotation(live, VOLUME_STATE) == Some("provisioned") {
+        set(&mut changes, "", RECOVERY_REQUEST, source.into());
+        if annotation(live, RECOVERY_REPORT) == Some(RECOVERED) {
+            // The data came from the request that this one replaces.
+            set(&mut changes, "", VOLUME_SOURCE, annotation(live, RECOVERY_REQUEST).into());
+        }
+    } else {
+        set(&mut changes, "", VOLUME_STATE, "populating".into());
+        set(&mut changes, "", VOLUME_SOURCE, source.into());
+    }
+    annotations_patch(live, changes)
+}
+
+/// The merge patch that removes a request which the node has refused, so that the next undo can repeat it.
+pub fn withdrawal_patch(live: &Value) -> Value {
+    annotations_patch(live, json!({ RECOVERY_REQUEST: null, RECOVERY_REPORT: null, ACCEPT_DATA_LOSS: null }))
 }
 
 /// A PersistentVolume that is released at once, and whose deletion removes the data from the trash. Unlike a call to
@@ -159,6 +185,10 @@ fn live_owners(object: &Value, fate: &dyn Fn(&Value) -> OwnerFate) -> (Vec<Value
         }
     }
     (live, is_pending)
+}
+
+fn annotations_patch(live: &Value, annotations: Value) -> Value {
+    json!({ "metadata": { "resourceVersion": text(live, "/metadata/resourceVersion"), "annotations": annotations } })
 }
 
 fn annotate(object: &mut Value, name: &str, value: &str) {

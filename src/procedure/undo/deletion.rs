@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::entry::{DeletionCause, HistoryEntry};
-use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
+use super::resources::{CLAIMS, DEFINITIONS, FROM_TRASH, NAMESPACES, VOLUMES};
 use super::view::UndoView;
+use crate::copies::TrashSelector;
 use shoal_model::{CollectTree as _, Timestamp};
 
 /// One command can delete a StatefulSet's claims first, and then the StatefulSet.
@@ -27,8 +28,10 @@ pub struct DeletedGroup {
 pub struct DeletedMember {
     pub entry: HistoryEntry,
     pub relation: MemberRelation,
-    /// For a claim: the last deletion of the PersistentVolume that was bound to it.
+    /// For a claim: the deletion of the PersistentVolume that was bound to it.
     pub volume: Option<HistoryEntry>,
+    /// For a claim that returned after this deletion: the revision of its next one.
+    pub deleted_again: Option<u64>,
 }
 
 /// Why an object is in a [`DeletedGroup`].
@@ -55,8 +58,13 @@ impl DeletedGroup {
             let is_deleted_again = last.is_some_and(|revision| *revision > entry.revision);
             (entry, if is_deleted_again { MemberRelation::DeletedAgain } else { MemberRelation::Cascade })
         });
-        let claims =
-            deletions.iter().filter(|entry| is_claim_of(root, entry)).map(|entry| (*entry, MemberRelation::Claim));
+        // A claim that had returned and was deleted again by this command counts with that later deletion.
+        let claims: Vec<_> = deletions.iter().copied().filter(|entry| is_claim_of(root, entry)).collect();
+        let is_outdated = |entry: &HistoryEntry| {
+            entry.revision < root.revision
+                && claims.iter().any(|later| later.header.uid == entry.header.uid && later.revision > entry.revision)
+        };
+        let claims = claims.iter().filter(|entry| !is_outdated(entry)).map(|entry| (*entry, MemberRelation::Claim));
 
         let mut keys = BTreeSet::new();
         let all = [(root, MemberRelation::Root)].into_iter().chain(cascade).chain(claims);
@@ -96,21 +104,57 @@ impl DeletedGroup {
     }
 }
 
-/// Pairs each claim among `entries` with the last deletion of its PersistentVolume.
+impl DeletedMember {
+    /// Names the trash entry of this deletion of a claim, as the source of a volume.
+    pub fn trash_source(&self) -> String {
+        // A user can request the deletion of a PersistentVolume before its node moves the data.
+        let reclaimed = self.volume.as_ref().filter(|volume| volume.facts().cause == DeletionCause::Owner);
+        let last = reclaimed.map(|volume| volume.revision).or(self.deleted_again).unwrap_or(u64::MAX);
+        format!("{FROM_TRASH}:{}{}", self.entry.facts().volume_name, TrashSelector::Between(self.entry.revision, last))
+    }
+
+    /// Whether `source` is a result of [`Self::trash_source`].
+    pub fn is_named_by(&self, source: &str) -> bool {
+        matches!(TrashSelector::parse(source), Some(TrashSelector::Between(first, _)) if first == self.entry.revision)
+    }
+}
+
+/// Pairs each deletion of a claim among `entries` with the deletion of its PersistentVolume.
 pub fn with_volumes<'a>(
     entries: impl Iterator<Item = (&'a HistoryEntry, MemberRelation)>,
     deletions: impl Iterator<Item = &'a HistoryEntry>,
 ) -> Vec<DeletedMember> {
-    let mut volumes: Vec<_> = deletions.filter(|entry| entry.is(VOLUMES) && entry.has_body).collect();
-    volumes.sort_unstable_by_key(|entry| entry.revision);
-    let volumes: BTreeMap<_, _> =
-        volumes.into_iter().map(|entry| ((&*entry.key.name, entry.facts().claim_uid.as_str()), entry)).collect_tree();
+    // The UID proves that the volume was this claim's, whatever the claim's spec named.
+    let mut by_claim: BTreeMap<&str, Vec<&HistoryEntry>> = BTreeMap::new();
+    for entry in deletions {
+        if entry.is(CLAIMS) {
+            by_claim.entry(&entry.header.uid).or_default().push(entry);
+        } else if entry.is(VOLUMES) && entry.has_body {
+            by_claim.entry(&entry.facts().claim_uid).or_default().push(entry);
+        }
+    }
     let member = |(entry, relation): (&HistoryEntry, MemberRelation)| {
-        // The UID proves that the volume was this claim's, whatever the claim's spec named.
-        let volume = volumes.get(&(entry.facts().volume_name.as_str(), entry.header.uid.as_str()));
-        DeletedMember { entry: entry.clone(), relation, volume: volume.map(|volume| (*volume).clone()) }
+        let related = by_claim.get(entry.header.uid.as_str()).map(Vec::as_slice).unwrap_or_default();
+        pair_with_volume(entry, relation, related)
     };
     entries.map(member).collect()
+}
+
+/// `related` are all deletions of the claim and of its volumes. A claim keeps its UID through an undo and a restore.
+fn pair_with_volume(entry: &HistoryEntry, relation: MemberRelation, related: &[&HistoryEntry]) -> DeletedMember {
+    let later = related.iter().filter(|other| other.is(CLAIMS) && other.revision > entry.revision);
+    let deleted_again = later.map(|other| other.revision).min();
+    let window = entry.revision..deleted_again.unwrap_or(u64::MAX);
+    let volumes =
+        related.iter().copied().filter(|other| other.is(VOLUMES) && *other.key.name == *entry.facts().volume_name);
+    let following = volumes.clone().filter(|volume| window.contains(&volume.revision));
+    // A user can delete a volume before its claim, and a retained volume at any time.
+    let others = volumes.filter(|volume| {
+        !volume.facts().is_reclaimed
+            || (volume.facts().cause == DeletionCause::Request && volume.revision < entry.revision)
+    });
+    let volume = following.min_by_key(|volume| volume.revision).or_else(|| others.max_by_key(|volume| volume.revision));
+    DeletedMember { entry: entry.clone(), relation, volume: volume.cloned(), deleted_again }
 }
 
 /// A depth-first topological sort. A cycle is cut where it is entered.

@@ -1,7 +1,7 @@
 //! Plans what a purge does about the deleted objects whose entries it is about to remove.
 
 use super::deletion::DeletedMember;
-use super::resources::VOLUMES;
+use super::resources::{PURGE, VOLUMES};
 use super::view::UndoView;
 
 /// The next step for one deleted object.
@@ -30,6 +30,9 @@ pub fn plan_purge(member: &DeletedMember, view: &dyn UndoView) -> PurgeStep {
     match view.volume(name) {
         Some(live) if live.claim_uid == entry.header.uid && live.is_reclaimed => {
             PurgeStep::Wait("its volume is still being released")
+        }
+        Some(live) if live.claim_uid == PURGE && saved.is_some_and(|saved| saved.facts().node != live.node) => {
+            PurgeStep::Wait("another node is still removing its data")
         }
         None if saved
             .is_some_and(|saved| saved.facts().is_reclaimed && view.is_node_ready(&saved.facts().node).is_some()) =>

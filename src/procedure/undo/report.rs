@@ -56,6 +56,9 @@ pub struct UndoRequest {
     pub dry_run: bool,
     pub force: bool,
     pub allow_empty_volumes: bool,
+    /// Omitted unless it is set, because older releases reject it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
 }
 
 /// The response of `revert` and `purge`.

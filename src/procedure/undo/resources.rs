@@ -12,6 +12,8 @@ pub const SERVICES: &str = "services";
 pub const SERVICE_ACCOUNTS: &str = "serviceaccounts";
 pub const STATEFUL_SETS: &str = "statefulsets.apps";
 pub const VOLUMES: &str = "persistentvolumes";
+/// In place of a resource, in the rows that tell each replica to purge its change log.
+pub const PURGE_MARKS: &str = "purge-marks";
 
 /// The driver of local volumes.
 pub const LOCAL_DRIVER: &str = "local.shoal.dev";
@@ -23,6 +25,14 @@ pub const VOLUME_SOURCE: &str = "local.shoal.dev/source";
 pub const FROM_TRASH: &str = "trash";
 /// The source of a PersistentVolume that only asks its node to remove data from the trash.
 pub const PURGE: &str = "purge";
+/// Asks the node to replace a provisioned volume's data with a trash entry, which it names like [`VOLUME_SOURCE`].
+pub const RECOVERY_REQUEST: &str = "local.shoal.dev/recovery-request";
+/// The node's response: [`RECOVERED`], [`RECOVERY_GONE`], or an error message.
+pub const RECOVERY_REPORT: &str = "local.shoal.dev/recovery-report";
+pub const RECOVERED: &str = "recovered";
+pub const RECOVERY_GONE: &str = "gone";
+/// Names the trash entry that may replace the volume's data even if the trash has no space for that data.
+pub const ACCEPT_DATA_LOSS: &str = "local.shoal.dev/accept-data-loss";
 /// Marks the PersistentVolume of a generic ephemeral volume. Its data cannot be restored, and skips the trash.
 pub const EPHEMERAL: &str = "local.shoal.dev/ephemeral";
 /// Marks a restored object whose owner references are still to be restored.

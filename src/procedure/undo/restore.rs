@@ -5,14 +5,19 @@
 
 use std::collections::BTreeMap;
 
+use super::data::DeletedData;
 use super::deletion::{DeletedGroup, DeletedMember, MemberRelation};
 use super::entry::HistoryEntry;
 use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES};
-use super::view::{LiveObject, UndoView, VolumeContent};
+use super::view::{LiveObject, LiveVolume, UndoView, VolumeContent};
 use shoal_model::ObjectKey;
 
 const DATA_GONE: &str = "its data has expired, was purged, or was released for disk space; \
      --allow-empty-volumes restores the claim with an empty volume";
+const NOT_IN_TRASH: &str = "the trash no longer has the data of this deletion, so the volume is unchanged";
+const NOT_FINALIZED: &str = "the claim has existed again since this deletion; \
+     the data of the deletion can be selected only after `shoal upgrade --finalize`";
+const NOT_REPORTED: &str = "its node has not reported its data yet";
 
 /// The user's choices.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,6 +26,8 @@ pub struct RestoreChoices {
     pub force: bool,
     /// Restore a claim whose data is gone.
     pub allow_empty_volumes: bool,
+    /// Replace a volume's data although the trash has no space for it.
+    pub accept_data_loss: bool,
 }
 
 /// One write for one member.
@@ -39,6 +46,10 @@ pub enum RestoreAction {
     CreateRetainedVolume,
     /// Let the node provision an empty volume in place of data that is gone.
     ProvisionEmptyVolume,
+    /// Ask the node to put the data of the deletion into a volume that exists. Other data goes to the trash first.
+    RecoverData,
+    /// Remove a request for data that the node has refused, and fail with the node's reason.
+    WithdrawRecovery,
 }
 
 /// The state of one member.
@@ -266,6 +277,7 @@ impl RestorePlanner<'_> {
                 return claim_first(MemberProgress::Next(RestoreAction::CreateRetainedVolume));
             }
             return match self.view.is_node_ready(&saved.node) {
+                Some(_) if member.deleted_again.is_some() && self.view.has_older_nodes() => gone(NOT_FINALIZED),
                 Some(true) => claim_first(MemberProgress::Next(RestoreAction::CreateVolumeFromTrash)),
                 Some(false) => {
                     MemberProgress::Waiting(format!("its data is on node {}, which is not Ready", saved.node))
@@ -283,17 +295,48 @@ impl RestorePlanner<'_> {
                 "its volume now belongs to another claim; --allow-empty-volumes restores the claim with an empty volume",
             );
         }
-        match volume.content {
-            // Its node may be moving the data at this moment, so the volume must not be bound again.
-            _ if live.is_none() && volume.is_reclaimed => {
-                MemberProgress::Waiting(format!("its volume {name} is still being released"))
+        // Its node may be moving the data at this moment, so the volume must not be bound again.
+        if live.is_none() && volume.is_reclaimed {
+            return MemberProgress::Waiting(format!("its volume {name} is still being released"));
+        }
+        match self.assess_data(member, &volume) {
+            failed @ MemberProgress::Failed(_) => failed,
+            progress => claim_first(progress),
+        }
+    }
+
+    fn assess_data(&self, member: &DeletedMember, volume: &LiveVolume) -> MemberProgress {
+        let node = member.volume.as_ref().map_or("", |saved| saved.facts().node.as_str());
+        let unavailable = |reason: &str| {
+            if self.choices.allow_empty_volumes && volume.content == VolumeContent::Present {
+                MemberProgress::Skipped(reason.to_owned())
+            } else {
+                MemberProgress::Failed(format!("{reason}; --allow-empty-volumes continues without that data"))
             }
-            VolumeContent::Present => claim_first(MemberProgress::Restored),
-            VolumeContent::Pending => claim_first(waiting("its node has not reported its data yet")),
-            VolumeContent::Gone if self.choices.allow_empty_volumes => {
-                claim_first(MemberProgress::Next(RestoreAction::ProvisionEmptyVolume))
+        };
+        let must_accept_loss = self.choices.accept_data_loss
+            && member.is_named_by(&volume.source)
+            && !member.is_named_by(&volume.accepted_loss);
+        match (DeletedData::of(member, volume), volume.content) {
+            (_, VolumeContent::Pending) if must_accept_loss => MemberProgress::Next(RestoreAction::RecoverData),
+            (_, VolumeContent::Pending) | (DeletedData::Requested, _) => waiting(NOT_REPORTED),
+            (DeletedData::InVolume, VolumeContent::Present) => MemberProgress::Restored,
+            (DeletedData::InVolume, VolumeContent::Gone) if self.choices.allow_empty_volumes => {
+                MemberProgress::Next(RestoreAction::ProvisionEmptyVolume)
             }
-            VolumeContent::Gone => MemberProgress::Failed(DATA_GONE.to_owned()),
+            (DeletedData::InVolume, VolumeContent::Gone) => MemberProgress::Failed(DATA_GONE.to_owned()),
+            (DeletedData::Gone, _) => unavailable(NOT_IN_TRASH),
+            (DeletedData::Refused(_), _) => MemberProgress::Next(RestoreAction::WithdrawRecovery),
+            // An undo replaces no data of a claim that was only deleted at about the same time.
+            _ if member.relation == MemberRelation::Claim && volume.content == VolumeContent::Present => {
+                MemberProgress::Skipped("it exists again; undo its own deletion to get that data back".to_owned())
+            }
+            _ if self.view.has_older_nodes() => unavailable(NOT_FINALIZED),
+            _ if volume.node != node => {
+                unavailable(&format!("its data was deleted on node {node}, but its volume is now on {}", volume.node))
+            }
+            _ if self.view.is_node_ready(node) == Some(true) => MemberProgress::Next(RestoreAction::RecoverData),
+            _ => MemberProgress::Waiting(format!("its data is on node {node}, which is not Ready")),
         }
     }
 

@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use super::entry::{RowKind, RowName};
-use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
+use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PURGE_MARKS, VOLUMES};
 use shoal_model::{CollectTree as _, ObjectKey, Revision, SharedSort as _, Timestamp};
 
 /// The least that a row counts for. Each key takes about 200 bytes of memory, which is thus at most 5 % of the limit.
 pub const MIN_ROW_BYTES: u64 = 4096;
 /// Maximum number of creations and updates of one object.
 pub const MAX_CHANGES_PER_OBJECT: usize = 100;
+/// How long a replica can be cut off and still learn of a purge, however short `undo.keep` is.
+const MIN_PURGE_MARK_AGE: Duration = Duration::from_hours(24);
 
 /// The settings `undo.keep` and `undo.max_bytes`. By default nothing is recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -48,8 +50,11 @@ pub fn plan_expiry(rows: &[(ObjectKey, Revision)], limits: HistoryLimits, now: T
     let parsed = rows
         .iter()
         .filter_map(|(key, revision)| Some(Row { key, revision: *revision, name: RowName::parse(&key.name)? }));
-    let (mut expired, mut kept): (Vec<_>, Vec<_>) = parsed.partition(|row| now.since(row.name.time) >= limits.keep);
-    let next = kept.iter().map(|row| row.name.time + limits.keep).min();
+    let keep = |row: &Row<'_>| {
+        if row.name.resource == PURGE_MARKS { limits.keep.max(MIN_PURGE_MARK_AGE) } else { limits.keep }
+    };
+    let (mut expired, mut kept): (Vec<_>, Vec<_>) = parsed.partition(|row| now.since(row.name.time) >= keep(row));
+    let next = kept.iter().map(|row| row.name.time + keep(row)).min();
     kept.sort_unstable_by_key(|row| row.revision);
     let (deletions, changes): (Vec<_>, Vec<_>) = kept.into_iter().partition(|row| row.name.kind.is_deletion());
 

@@ -1,5 +1,7 @@
 //! Edits, the stored format, retention, and the planners' decisions. The simulator's scenario `undo` covers races.
 
+mod volumes;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -277,9 +279,17 @@ fn undo_gives_a_claim_only_its_own_volume() {
 fn undo_starts_no_stateful_set_without_its_data_unless_allowed() {
     let set = json!({ "metadata": { "name": "db" }, "spec": { "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] } });
     let deletions = [deleted(1, STATEFUL_SETS, "db", DeletionCause::Request, &set), claim(2, DeletionCause::Request)];
-    let forced = plan(&deletions, &Objects::default(), RestoreChoices { force: true, allow_empty_volumes: false });
+    let forced = plan(
+        &deletions,
+        &Objects::default(),
+        RestoreChoices { force: true, allow_empty_volumes: false, accept_data_loss: false },
+    );
     assert!(matches!(forced[..], [MemberProgress::Failed(_), MemberProgress::Failed(_)]), "{forced:?}");
-    let allowed = plan(&deletions, &Objects::default(), RestoreChoices { force: false, allow_empty_volumes: true });
+    let allowed = plan(
+        &deletions,
+        &Objects::default(),
+        RestoreChoices { force: false, allow_empty_volumes: true, accept_data_loss: false },
+    );
     assert!(
         matches!(allowed[..], [MemberProgress::Waiting(_), MemberProgress::Next(RestoreAction::CreateEmptyClaim)]),
         "{allowed:?}"
@@ -293,7 +303,8 @@ fn undo_writes_nothing_if_the_root_name_is_taken() {
         deleted(2, SECRETS, "password", DeletionCause::Namespace, &json!({})),
     ];
     let objects = Objects([(key(NAMESPACES, "shop"), json!({ "metadata": { "uid": "other" } }))].into());
-    let planned = plan(&deletions, &objects, RestoreChoices { force: true, allow_empty_volumes: true });
+    let planned =
+        plan(&deletions, &objects, RestoreChoices { force: true, allow_empty_volumes: true, accept_data_loss: false });
     assert!(matches!(planned[..], [MemberProgress::NameTaken, MemberProgress::Failed(_)]), "{planned:?}");
 }
 

@@ -3,7 +3,10 @@
 use serde_json::Value;
 
 use super::entry::HistoryEntry;
-use super::resources::{LOCAL_DRIVER, OWNERS_PENDING, VOLUME_STATE, annotation, is_plain_account, text};
+use super::resources::{
+    ACCEPT_DATA_LOSS, LOCAL_DRIVER, OWNERS_PENDING, RECOVERY_REPORT, RECOVERY_REQUEST, VOLUME_SOURCE, VOLUME_STATE,
+    annotation, is_plain_account, text,
+};
 use shoal_model::ObjectKey;
 
 /// Reads the cluster's current state.
@@ -18,6 +21,11 @@ pub trait UndoView {
 
     /// Whether the API has the resource and version of `entry`.
     fn is_served(&self, entry: &HistoryEntry) -> bool;
+
+    /// Whether a node may run a release whose trash has only the last deletion of each volume.
+    fn has_older_nodes(&self) -> bool {
+        false
+    }
 }
 
 /// An object that exists.
@@ -41,6 +49,14 @@ pub struct LiveVolume {
     /// Whether it is deleted when it has no claim.
     pub is_reclaimed: bool,
     pub content: VolumeContent,
+    pub uid: String,
+    /// The node of a local volume.
+    pub node: String,
+    /// This field and the next three have the values of annotations, or are empty.
+    pub source: String,
+    pub recovery_request: String,
+    pub recovery_report: String,
+    pub accepted_loss: String,
 }
 
 /// Whether a volume has its data.
@@ -75,10 +91,17 @@ impl LiveVolume {
         // The phase is `Failed` if nothing can carry out the policy.
         let has_deleter = text(volume, "/spec/persistentVolumeReclaimPolicy") == "Delete"
             && text(volume, "/status/phase") != "Failed";
+        let value = |name: &str| annotation(volume, name).unwrap_or_default().to_owned();
         Self {
             claim_uid: text(volume, "/spec/claimRef/uid").to_owned(),
             is_reclaimed: has_deleter || volume.pointer("/metadata/deletionTimestamp").is_some(),
             content,
+            uid: text(volume, "/metadata/uid").to_owned(),
+            node: text(volume, "/spec/csi/volumeAttributes/node").to_owned(),
+            source: value(VOLUME_SOURCE),
+            recovery_request: value(RECOVERY_REQUEST),
+            recovery_report: value(RECOVERY_REPORT),
+            accepted_loss: value(ACCEPT_DATA_LOSS),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Keeps the history within its limits. The leader deletes rows; an idle cluster writes only when one expires.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -39,11 +40,18 @@ impl Registry {
         *self.history.limits.write() = Some(limits);
     }
 
-    /// Deletes expired rows while this node is the leader. Never returns.
+    /// Sets `undo.require_purge_verb`.
+    pub fn require_purge_verb(&self, is_required: bool) {
+        self.history.requires_purge_verb.store(is_required, Ordering::Relaxed);
+    }
+
+    /// Applies purges to the change log, and deletes expired rows while this node is the leader. Never returns.
     pub async fn expire_history(&self) {
         let mut last: Option<LastScan> = None;
+        let mut purged = Revision(0);
         loop {
             sleep(CHECK_INTERVAL).await;
+            purged = self.purge_change_log(purged);
             let limits = *self.history.limits.read();
             let Some(mut limits) = limits.filter(|_| self.store.leads()) else {
                 last = None;

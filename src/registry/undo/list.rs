@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use super::rows::{self, home};
 use super::session::UndoSession;
 use shoal_kube::status::Status;
+use shoal_procedure::undo::data::is_left_in_trash;
+use shoal_procedure::undo::deletion::DeletedGroup;
 use shoal_procedure::undo::edit::{Edit, EditedField};
 use shoal_procedure::undo::entry::{HistoryEntry, RowKind, RowName};
 use shoal_procedure::undo::report::{HistoryItem, HistoryList};
-use shoal_procedure::undo::resources::{NAMESPACES, SECRETS};
+use shoal_procedure::undo::resources::{CLAIMS, NAMESPACES, SECRETS, STATEFUL_SETS};
 use shoal_world::pool;
 
 /// Maximum number of fields that are shown of one update.
@@ -27,7 +29,7 @@ impl UndoSession<'_> {
         limit: usize,
     ) -> Result<HistoryList, Status> {
         self.catch_up(false).await?;
-        let entries = self.authorized_entries("get", resource, namespace, name).await?;
+        let entries = self.readable_entries(resource, namespace, name).await?;
         entries.first().into_iter().for_each(|entry| self.audit_access("get", entry));
         let replica = self.replica();
         let mut list = self.empty_list();
@@ -78,8 +80,7 @@ impl UndoSession<'_> {
             if is_foreign && !self.may_list(&mut decisions, name.resource, "").await {
                 continue;
             }
-            // It has been undone.
-            if replica.live_uid(&entry.key) == Some(entry.restored_uid()) && !is_terminating(&replica, &entry) {
+            if is_undone(&replica, &entry).await {
                 continue;
             }
             list.has_more = list.items.len() >= limit;
@@ -120,6 +121,21 @@ pub(super) fn shown_fields(entry: &HistoryEntry, edit: &Edit, limit: usize, reve
         fields.iter_mut().for_each(EditedField::hide_secret);
     }
     fields
+}
+
+/// A restore from a backup also brings back an object's UID, but leaves the deleted data in the trash.
+async fn is_undone(replica: &rows::UndoReader<'_>, entry: &HistoryEntry) -> bool {
+    let key = &entry.key;
+    let is_back = replica.live_uid(key) == Some(entry.restored_uid()) && !is_terminating(replica, entry);
+    if !is_back || ![NAMESPACES, STATEFUL_SETS, CLAIMS].contains(&&*key.resource) {
+        return is_back;
+    }
+    let writes = replica.entries_of(&key.resource, &key.namespace, &key.name).await;
+    if writes.iter().any(|write| write.header.undo_of == Some(entry.revision)) {
+        return true;
+    }
+    let group = DeletedGroup::collect(entry, &replica.deletions_around(entry).await);
+    !group.members().iter().any(|member| is_left_in_trash(member, replica))
 }
 
 fn is_terminating(replica: &rows::UndoReader<'_>, entry: &HistoryEntry) -> bool {

@@ -16,14 +16,15 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, Revision};
 use shoal_procedure::undo::body::{self, OwnerFate};
-use shoal_procedure::undo::deletion::DeletedGroup;
+use shoal_procedure::undo::deletion::{DeletedGroup, DeletedMember};
 use shoal_procedure::undo::entry::HistoryEntry;
 use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest};
 use shoal_procedure::undo::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
+use shoal_procedure::undo::view::LiveVolume;
 use shoal_world::pool;
 
 /// After this time a request starts no more writes, and tells the client to continue.
-const WORK_TIME: Duration = Duration::from_secs(10);
+pub(super) const WORK_TIME: Duration = Duration::from_secs(10);
 /// How long a request waits for controllers and nodes before it tells the client to continue.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -58,7 +59,11 @@ pub(super) async fn run(
         return Ok(UndoReport::new(Some(root), request.dry_run, vec![waiting]));
     };
     let (group, mut objects) = readable_members(session, &collected, request.force).await?;
-    let choices = RestoreChoices { force: request.force, allow_empty_volumes: request.allow_empty_volumes };
+    let choices = RestoreChoices {
+        force: request.force,
+        allow_empty_volumes: request.allow_empty_volumes,
+        accept_data_loss: request.accept_data_loss,
+    };
     let mut work = Restoration {
         session,
         root,
@@ -150,8 +155,12 @@ impl Restoration<'_> {
     async fn authorize(&self, mut preview: Vec<MemberProgress>) -> Vec<MemberProgress> {
         for (member, progress) in self.group.members().iter().zip(&mut preview) {
             let key = &member.entry.key;
-            if matches!(progress, MemberProgress::Next(RestoreAction::Create | RestoreAction::CreateEmptyClaim))
-                && let Err(denial) = self.session.authorize("create", &key.resource, &key.namespace, "").await
+            if let MemberProgress::Next(action) = *progress
+                && matches!(
+                    action,
+                    RestoreAction::Create | RestoreAction::CreateEmptyClaim | RestoreAction::RecoverData
+                )
+                && let Err(denial) = self.authorize_action(key, action).await
             {
                 *progress = MemberProgress::Failed(denial.message);
             }
@@ -273,16 +282,47 @@ impl Restoration<'_> {
                 // The claim may be left from another user's interrupted undo.
                 self.session.authorize("create", &entry.key.resource, &entry.key.namespace, "").await?;
                 let saved = saved_volume()?;
-                let object = body::volume_from_trash(saved, replica.body(saved)?);
+                let object = body::volume_from_trash(saved, replica.body(saved)?, &member.trash_source());
                 self.session.write_volume(write(volume, UndoBody::Create(object))).await?;
             }
-            RestoreAction::ProvisionEmptyVolume => {
-                self.session.authorize("create", &entry.key.resource, &entry.key.namespace, "").await?;
-                let patch = body::empty_volume_patch(&live(volume)?);
-                self.session.write_volume(write(volume, UndoBody::MergePatch(patch))).await?;
+            RestoreAction::ProvisionEmptyVolume | RestoreAction::RecoverData | RestoreAction::WithdrawRecovery => {
+                self.patch_volume(member, action, volume, &live(volume)?).await?;
             }
         }
-        Ok(note(entry, action))
+        Ok(note(entry, action, self.choices))
+    }
+
+    async fn patch_volume(
+        &self,
+        member: &DeletedMember,
+        action: RestoreAction,
+        target: ResourceRef<'_>,
+        live: &Value,
+    ) -> Result<(), Status> {
+        self.authorize_action(&member.entry.key, action).await?;
+        let patch = match action {
+            RestoreAction::RecoverData => {
+                body::recovery_patch(live, &member.trash_source(), self.choices.accept_data_loss)
+            }
+            RestoreAction::WithdrawRecovery => body::withdrawal_patch(live),
+            _ => body::empty_volume_patch(live, &member.trash_source()),
+        };
+        let undoing = Undoing { revision: self.root.revision, uid: None };
+        self.session
+            .write_volume(UndoWrite { target, body: UndoBody::MergePatch(patch), undoing, dry_run: false })
+            .await?;
+        if action == RestoreAction::WithdrawRecovery {
+            return Err(Status::bad_request(LiveVolume::of(live).recovery_report));
+        }
+        Ok(())
+    }
+
+    /// Replacing the data of a claim needs the same permissions as replacing the claim.
+    async fn authorize_action(&self, key: &ObjectKey, action: RestoreAction) -> Result<(), Status> {
+        if action == RestoreAction::RecoverData {
+            self.session.authorize("delete", &key.resource, &key.namespace, &key.name).await?;
+        }
+        self.session.authorize("create", &key.resource, &key.namespace, "").await
     }
 
     async fn create(
@@ -298,7 +338,7 @@ impl Restoration<'_> {
         let fallbacks = body::fallbacks(entry, &object);
         let rejection = match self.session.write(write(object)).await {
             Err(status) if status.reason == Reason::Invalid => status,
-            written => return written.map(|()| note(entry, RestoreAction::Create)),
+            written => return written.map(|()| note(entry, RestoreAction::Create, self.choices)),
         };
         for (object, note) in fallbacks {
             match self.session.write(write(object)).await {
@@ -328,11 +368,17 @@ impl Restoration<'_> {
     fn outcome(&self, index: usize, progress: MemberProgress, dry_run: bool) -> (ObjectOutcome, String) {
         let entry = self.group.members().get(index).map_or(self.root, |member| &member.entry);
         match (progress, self.written.get(&index)) {
+            // The node was asked for the data, and no longer has it.
+            (MemberProgress::Skipped(reason), _) if entry.key.is(id::PERSISTENT_VOLUME_CLAIMS) => {
+                (ObjectOutcome::Skipped, reason)
+            }
             (MemberProgress::Restored | MemberProgress::Skipped(_), Some(note)) => {
                 (ObjectOutcome::Restored, (*note).to_owned())
             }
             (MemberProgress::Restored, None) => (ObjectOutcome::Unchanged, "it has already been restored".to_owned()),
-            (MemberProgress::Next(action), _) if dry_run => (ObjectOutcome::Restored, note(entry, action).to_owned()),
+            (MemberProgress::Next(action), _) if dry_run => {
+                (ObjectOutcome::Restored, note(entry, action, self.choices).to_owned())
+            }
             (MemberProgress::Next(_), _) => (ObjectOutcome::Waiting, "it is next".to_owned()),
             (MemberProgress::Skipped(reason), None) => (ObjectOutcome::Skipped, reason),
             (MemberProgress::Waiting(reason), _) => (ObjectOutcome::Waiting, reason),
@@ -342,8 +388,12 @@ impl Restoration<'_> {
     }
 }
 
-fn note(entry: &HistoryEntry, action: RestoreAction) -> &'static str {
+fn note(entry: &HistoryEntry, action: RestoreAction, choices: RestoreChoices) -> &'static str {
     match action {
+        RestoreAction::RecoverData if choices.accept_data_loss => {
+            "any data that this replaces goes to the trash if it fits"
+        }
+        RestoreAction::RecoverData => "any data that this replaces goes to the trash; see `shoal volume copies`",
         RestoreAction::CreateEmptyClaim | RestoreAction::ProvisionEmptyVolume => {
             "its data was gone, so its volume is empty"
         }

@@ -20,7 +20,7 @@ use shoal_procedure::undo::entry::{HistoryEntry, RowName};
 use shoal_procedure::undo::resources::{NAMESPACES, VOLUMES};
 use shoal_procedure::undo::view::{LiveObject, LiveVolume, UndoView};
 use shoal_store::record::{UNDO_HISTORY, UNDO_SECRETS};
-use shoal_store::{Expect, Op, OpAction, Record, Store, Txn};
+use shoal_store::{Expect, Op, OpAction, Record, Store, Txn, level};
 use shoal_world::pool;
 
 /// A reader yields to other tasks after this many rows, which may come from the disk.
@@ -189,6 +189,10 @@ impl UndoView for UndoReader<'_> {
     fn is_served(&self, entry: &HistoryEntry) -> bool {
         self.resource(entry).is_some()
     }
+
+    fn has_older_nodes(&self) -> bool {
+        self.store.level() < level::RETURNING_NODES
+    }
 }
 
 /// The namespace whose RoleBindings cover the object. As in Kubernetes, that of a Namespace is itself.
@@ -196,6 +200,6 @@ pub(super) fn home(entry: &HistoryEntry) -> &str {
     if entry.is(NAMESPACES) { &entry.key.name } else { &entry.key.namespace }
 }
 
-fn scope(resource: &str, namespace: Option<&str>) -> Scope {
+pub(super) fn scope(resource: &str, namespace: Option<&str>) -> Scope {
     Scope { resource: Some(resource.into()), namespace: namespace.map(Arc::from), name: None }
 }

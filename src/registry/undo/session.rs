@@ -105,6 +105,24 @@ impl<'a> UndoSession<'a> {
         Ok(entries)
     }
 
+    /// The entries that the user may read, newest first. `get` on a name covers the object that has it or had it last.
+    /// Earlier objects of that name need `list`.
+    pub(super) async fn readable_entries(
+        &self,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Vec<HistoryEntry>, Status> {
+        let mut entries = self.authorized_entries("get", resource, namespace, name).await?;
+        let Some(newest) = entries.first() else { return Ok(entries) };
+        let uid = self.replica().live_uid(&newest.key).unwrap_or_else(|| newest.header.uid.clone());
+        let is_current = |entry: &HistoryEntry| entry.header.uid == uid || entry.restored_uid() == uid;
+        if !entries.iter().all(is_current) && self.authorize("list", resource, namespace, "").await.is_err() {
+            entries.retain(is_current);
+        }
+        Ok(entries)
+    }
+
     /// The namespace in which access to `entry` is authorized.
     pub(super) fn scope_of<'e>(&self, entry: &'e HistoryEntry) -> &'e str {
         if self.replica().has_same_namespace(entry) { home(entry) } else { "" }

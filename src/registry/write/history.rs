@@ -1,6 +1,8 @@
 //! Builds a write's entry in the undo history. The entry is one more operation of the write's own transaction, so it
 //! needs no sync of its own, and exists on every replica if and only if the write does.
 
+use std::sync::atomic::AtomicBool;
+
 use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
@@ -28,6 +30,7 @@ const GARBAGE_COLLECTOR: &str = "generic-garbage-collector";
 #[derive(Default)]
 pub(crate) struct HistoryRecorder {
     pub limits: RwLock<Option<HistoryLimits>>,
+    pub requires_purge_verb: AtomicBool,
 }
 
 /// Marks a write as a step of an undo.

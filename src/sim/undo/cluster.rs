@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_procedure::undo::entry::{DeletionCause, EntryHeader, HistoryEntry, RowKind};
 use shoal_procedure::undo::resources::{
-    CLAIMS, DEFINITIONS, LOCAL_DRIVER, NAMESPACES, SECRETS, STATEFUL_SETS, VOLUME_STATE, VOLUMES,
+    CLAIMS, DEFINITIONS, LOCAL_DRIVER, NAMESPACES, RECOVERED, RECOVERY_REPORT, SECRETS, STATEFUL_SETS, VOLUME_STATE,
+    VOLUMES,
 };
 use shoal_procedure::undo::rules;
 use shoal_procedure::undo::view::{LiveObject, LiveVolume, UndoView};
@@ -36,6 +37,7 @@ pub(super) struct ModelCluster {
     node_down_steps: u64,
     wants_name: bool,
     has_taken_name: bool,
+    is_from_backup: bool,
     pub trace: Vec<String>,
 }
 
@@ -74,6 +76,7 @@ impl ModelCluster {
             node_down_steps: 0,
             wants_name,
             has_taken_name: false,
+            is_from_backup: false,
             trace: Vec::new(),
         }
     }
@@ -157,14 +160,16 @@ impl ModelCluster {
         }
         if let Some((key, seen, state)) = self.report.take() {
             if self.objects.get(&key) == Some(&seen) {
+                let annotation = if state == RECOVERED { RECOVERY_REPORT } else { VOLUME_STATE };
                 self.patch(
                     &key,
-                    &json!({ "metadata": { "annotations": { VOLUME_STATE: state } } }),
+                    &json!({ "metadata": { "annotations": { annotation: state } } }),
                     &format!("{state}:"),
                 );
             }
             return;
         }
+        let live = LiveVolume::of(&volume);
         let state = match (text(&volume, "/status/phase"), text(&volume, STATE)) {
             (_, "deleted") => return,
             ("Released", _) => {
@@ -175,10 +180,24 @@ impl ModelCluster {
                 self.installed.insert(key.name.to_string());
                 "provisioned"
             }
+            _ if !live.recovery_request.is_empty() && live.recovery_report.is_empty() => {
+                self.installed.insert(key.name.to_string());
+                RECOVERED
+            }
             _ => return,
         };
         self.note(&format!("the node moves the data of {key}"));
         self.report = Some((key.clone(), volume, state));
+    }
+
+    /// Brings back all objects with their UIDs, but no data. Returns `false` while a volume is still to be deleted.
+    pub fn restore_backup(&mut self) -> bool {
+        self.is_from_backup = self.objects.keys().all(|key| &*key.resource != VOLUMES);
+        if self.is_from_backup {
+            self.note("the objects are restored from a backup");
+            self.objects.clone_from(&self.original);
+        }
+        self.is_from_backup
     }
 
     pub fn lose_power(&mut self, steps: u64) {
@@ -238,7 +257,7 @@ impl ModelCluster {
     pub fn check(&self) -> Result<(), String> {
         for (key, volume) in self.objects.iter().filter(|(key, _)| &*key.resource == VOLUMES) {
             let is_usable = self.has_uid(text(volume, "/spec/claimRef/uid")) && text(volume, STATE) != "populating";
-            if is_usable && !self.installed.contains(&*key.name) {
+            if is_usable && !self.is_from_backup && !self.installed.contains(&*key.name) {
                 return Err(format!("INV-N1: {key} has its claim, but its data is in the trash"));
             }
         }
@@ -250,6 +269,9 @@ impl ModelCluster {
 
     /// Checks that every object is back as it was, unless its name is taken.
     pub fn check_restored(&self) -> Result<(), String> {
+        if self.installed.len() < CLAIM_NAMES.len() {
+            return Err("INV-N4: after the undo, data is still in the trash".to_owned());
+        }
         for (key, original) in &self.original {
             let live = self.get(key);
             let is_same = live.get("spec") == original.get("spec")

@@ -23,8 +23,8 @@ fn starts(node: &Node) -> String {
     node.eventually(&["-n", "shop", "logs", "db-0"], |log| log.ends_with('\n')).trim().to_owned()
 }
 
-#[test]
-fn undo_restores_a_namespace_and_a_claim_with_their_data() {
+/// A node on which the StatefulSet `db` has started once. `when` selects the event that deletes its claim.
+fn node_with_database(when: &str) -> Node {
     crate::disks::use_separate();
     let node = node_on(None);
     let container = shell(
@@ -34,11 +34,17 @@ fn undo_restores_a_namespace_and_a_claim_with_their_data() {
     node.apply(&format!(
         "apiVersion: v1\nkind: Namespace\nmetadata: {{name: shop}}\n---\napiVersion: apps/v1\nkind: StatefulSet\n\
          metadata: {{name: db, namespace: shop}}\nspec: {{selector: {{matchLabels: {{app: db}}}}, \
-         persistentVolumeClaimRetentionPolicy: {{whenDeleted: Delete}}, template: {{metadata: {{labels: {{app: db}}}}, \
+         persistentVolumeClaimRetentionPolicy: {{{when}: Delete}}, template: {{metadata: {{labels: {{app: db}}}}, \
          spec: {{terminationGracePeriodSeconds: 1, containers: [{container}]}}}}, volumeClaimTemplates: [{{metadata: {{name: data}}, \
          spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 32Mi}}}}}}}}]}}\n"
     ));
     assert_eq!(starts(&node), "1");
+    node
+}
+
+#[test]
+fn undo_restores_a_namespace_and_a_claim_with_their_data() {
+    let node = node_with_database("whenDeleted");
     kubectl(&node, "create rolebinding jane --clusterrole=edit --user=jane");
     kubectl(&node, r#"patch serviceaccount default -p {"imagePullSecrets":[{"name":"registry"}]}"#);
     let job = |name: &str, script: &str| {
@@ -92,4 +98,39 @@ fn undo_restores_a_namespace_and_a_claim_with_their_data() {
     until("the files in the trash", &0, || fs::read_dir(&trash).unwrap().count());
     node.eventually(&["get", "pv", "-o=name"], str::is_empty);
     assert!(as_jane("pvc/data-db-0").is_err_and(|message| message.contains("has no history")));
+}
+
+#[test]
+fn undo_returns_the_data_after_a_scale_down_and_after_a_restore() {
+    let node = node_with_database("whenScaled");
+    let backup = node.kubeconfig().with_file_name("objects.backup");
+    node.shoal(&["backup", text(&backup), "--plain"]);
+
+    // The undo begins while the pod is still terminating.
+    kubectl(&node, "scale statefulset db --replicas=0");
+    let running = ["-n", "shop", "get", "pods", "--no-headers"];
+    node.eventually(&running, |pods| !pods.contains("Running"));
+    let report = undo(&node, "statefulset/db").unwrap();
+    assert!(report.contains("data-db-0 restored") && report.contains("db reverted"), "{report}");
+    assert_eq!(starts(&node), "2");
+
+    // A backup of objects brings back the UIDs, and leaves the data in the trash.
+    kubectl(&node, "delete namespace shop");
+    node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+    node.shoal(&["restore", text(&backup), "--namespace", "shop"]);
+    let is_listed = || node.shoal(&["history", "--deleted", "-A"]).contains("namespaces/shop");
+    assert!(is_listed());
+    let report = undo(&node, "namespace/shop").unwrap();
+    assert!(report.contains("data-db-0 restored"), "{report}");
+    assert_eq!(starts(&node), "3");
+    assert!(!is_listed());
+
+    // Without the data, the replica does not return.
+    let volume = kubectl(&node, "get pvc data-db-0 -o=jsonpath={.spec.volumeName}");
+    kubectl(&node, "scale statefulset db --replicas=0");
+    node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+    fs::remove_dir_all(node.kubeconfig().with_file_name("volumes").join(".trash").join(volume)).unwrap();
+    let refusal = undo(&node, "statefulset/db").unwrap_err();
+    assert!(refusal.contains("data-db-0 failed"), "{refusal}");
+    assert_eq!(kubectl(&node, "get statefulset db -o=jsonpath={.spec.replicas}"), "0");
 }

@@ -22,7 +22,7 @@ const OUTCOMES: Record<ObjectOutcome["outcome"], [health: Health, planned: strin
   failed: ["failed", "Would fail", "Failed"],
 };
 
-type Override = "force" | "allowEmptyVolumes";
+type Override = "force" | "allowEmptyVolumes" | "acceptDataLoss";
 
 export interface UndoChoice {
   action: UndoAction;
@@ -48,6 +48,8 @@ function RevertDialog({ entry, onChange, onClose }: UndoDialogProps): VNode {
   // The server names the command's flag in each message about an obstacle that the flag overrides.
   const messages = [preview.error, ...((progress ?? preview.data)?.objects ?? [])].map((one) => one?.message ?? "");
   const isBlocked = messages.some((message) => message.startsWith("not attempted"));
+  const hasClaims = (preview.data?.objects.length ?? 0) > 1;
+  const revertAnyway = hasClaims ? "Undo despite the later changes" : "Overwrite the later changes";
   const checkbox = (key: Override, flag: string, label: string): VNode | false =>
     (key in overrides || (key === "force" && isBlocked) || messages.some((message) => message.includes(flag))) && (
       <Checkbox
@@ -72,8 +74,9 @@ function RevertDialog({ entry, onChange, onClose }: UndoDialogProps): VNode {
             {isRestore ? "The objects that were deleted with it return too." : "Other fields keep their values."}
           </p>
           <Outcome preview={preview} progress={progress} />
-          {checkbox("force", "--force", isRestore ? "Restore the other objects anyway" : "Overwrite the later changes")}
+          {checkbox("force", "--force", isRestore ? "Restore the other objects anyway" : revertAnyway)}
           {checkbox("allowEmptyVolumes", "--allow-empty-volumes", "Use empty volumes in place of lost data")}
+          {checkbox("acceptDataLoss", "--accept-data-loss", "Erase current data that does not fit into the trash")}
         </>
       }
     />
@@ -141,6 +144,7 @@ function useUndo(action: UndoAction, body: UndoRequest, onChange: () => void): U
 function Outcome({ preview, progress }: UndoState): VNode {
   const result = progress ?? preview.data;
   if (!result) return preview.error ? <Notice health="failed">{preview.error.message}</Notice> : <Loading />;
+  const fields = result.fields ?? [];
   const columns: Column<ObjectOutcome>[] = [
     { header: "Resource", wrap: true, cell: ({ resource }) => resource },
     { header: "Name", wrap: true, cell: ({ namespace, name }) => (namespace ? `${namespace}/${name}` : name) },
@@ -159,9 +163,8 @@ function Outcome({ preview, progress }: UndoState): VNode {
       {progress?.state === "waiting" && (
         <Notice health="progressing">This continues for as long as the dashboard stays open in this tab.</Notice>
       )}
-      {result.fields?.length ? (
-        <FieldDiff fields={result.fields} />
-      ) : (
+      {fields.length > 0 && <FieldDiff fields={fields} />}
+      {(fields.length === 0 || result.objects.length > 1) && (
         <Table label="Objects" columns={columns} rows={result.objects} empty={<p class="muted">Nothing changes.</p>} />
       )}
     </>

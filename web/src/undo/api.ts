@@ -64,6 +64,7 @@ export interface UndoRequest extends UndoTarget {
   dryRun?: boolean;
   force?: boolean;
   allowEmptyVolumes?: boolean;
+  acceptDataLoss?: boolean;
 }
 
 export function historyPath({ resource, namespace, name }: UndoTarget, query: Query): string {

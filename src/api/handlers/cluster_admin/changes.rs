@@ -14,9 +14,9 @@ use crate::request::incoming::Incoming;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::{Reason, Status};
-use shoal_model::{ObjectKey, SharedSort as _};
+use shoal_model::{ObjectKey, Revision, SharedSort as _};
 use shoal_registry::authz::{Authorizer, Named, RequestAttributes};
-use shoal_registry::change_log::{ChangeQuery, ChangeReport, RECORDED_RESOURCES};
+use shoal_registry::change_log::{ChangeQuery, ChangeReport, ObjectChange, RECORDED_RESOURCES};
 use shoal_registry::identity::Identity;
 use shoal_registry::query::Query;
 use shoal_registry::{Registry, slow_calls};
@@ -100,6 +100,20 @@ pub(super) async fn serve(
         }
     }
     items.shared_sort_by_key(|change| Reverse(change.revision));
+    // A replica applies a purge only after a moment, or never if it runs an earlier release.
+    let purged = registry.purge_marks(Revision(0));
+    items.retain(|change| !purged.covers(&query.key, change));
+    // As in the undo history, earlier objects of a name need `list`.
+    let created = registry.store().get(&query.key).map_or(0, |record| record.created.0);
+    let newest_uid = items.first().map(|change| change.uid.clone());
+    let is_current = |change: &ObjectChange| change.revision >= created && Some(&change.uid) == newest_uid.as_ref();
+    if verb == "get" && !items.iter().all(is_current) {
+        let object = Some(Named::of(resource, "", &query.key.namespace, ""));
+        let list = RequestAttributes { identity: &incoming.caller.identity, verb: "list", path: "", object };
+        if webhook.decide(authorizer.decide(&list), &list, resource.version).await.enforce(&list).is_err() {
+            items.retain(is_current);
+        }
+    }
     let document = json!({ "items": items, "since": since, "unavailableNodes": unavailable });
     Ok(answer::response("application/json", document.to_string()))
 }

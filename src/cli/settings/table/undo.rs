@@ -39,7 +39,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     one(
         "undo.require_purge_verb",
         "true or false",
-        "If true, `shoal undo --purge` needs the RBAC verb `purge` on the object, in addition to `delete`.",
+        "If true, purging the history of an object needs the RBAC verb `purge`, in addition to `delete`.",
         |s, v| parse::truth(v).map(|is_required| s.node.undo.require_purge_verb = is_required),
     )
     .live(),
