@@ -7,7 +7,8 @@ Each measurement starts a fresh node with the hollow runtime on loopback, and cr
 deletes ConfigMaps of 1 KB over 32 connections. The default number of writes exceeds the history's
 default limit, so its expiry is part of the cost. The client shares the machine and may limit the
 rate, so the node's CPU time is shown too. The ratio is taken within each round; the table shows
-medians, and the lowest and highest ratio.
+medians, and the lowest and highest ratio. The order of the two measurements alternates. Each
+write rate is compared with the target, 95 % of the rate without the history.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ from request_path import CONNECTIONS, Connection, Figures, compact, running
 
 PATH = "/api/v1/namespaces/default/configmaps"
 OBJECT = compact({"metadata": {"name": "NAME"}, "data": {f"key{i}": "v" * 50 for i in range(16)}})
+TARGET = 0.95
 PATCH = compact({"data": {"key0": "changed"}})
 
 
@@ -52,12 +54,18 @@ async def measure(binary: str, keep: str, writes: int) -> Figures:
 
 
 async def main(binary: str, writes: int = 64_000, rounds: int = 7) -> None:
-    results = [(await measure(binary, "0s", writes), await measure(binary, "24h", writes)) for _ in range(rounds)]
+    results = []
+    for number in range(rounds):
+        order = ("24h", "0s") if number % 2 else ("0s", "24h")
+        figures = {keep: await measure(binary, keep, writes) for keep in order}
+        results.append((figures["0s"], figures["24h"]))
     print(f"{'figure':<20} {'off':>10} {'on':>10} {'on/off':>8}  range")
     for name in results[0][0]:
         off, on = (statistics.median(result[side][name] for result in results) for side in (0, 1))
         ratios = [result[1][name] / result[0][name] for result in results]
-        print(f"{name:<20} {off:>10.1f} {on:>10.1f} {statistics.median(ratios):>8.2f}  {min(ratios):.2f} to {max(ratios):.2f}")
+        ratio = statistics.median(ratios)
+        verdict = f"  target {'met' if ratio >= TARGET else 'missed'}" if name.endswith("writes/s") else ""
+        print(f"{name:<20} {off:>10.1f} {on:>10.1f} {ratio:>8.3f}  {min(ratios):.2f} to {max(ratios):.2f}{verdict}")
 
 
 if __name__ == "__main__":
