@@ -40,12 +40,18 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
+    fn is_of_same_object(&self, other: &Self) -> bool {
+        self.name.name == other.name.name
+            && self.name.resource == other.name.resource
+            && self.key.namespace == other.key.namespace
+    }
+
     fn weight(&self) -> u64 {
         self.name.bytes.max(MIN_ROW_BYTES)
     }
 }
 
-/// Selects among all `rows` those to delete.
+/// Selects among all `rows` those to delete. The rows of one object must be adjacent, as in the order of their keys.
 pub fn plan_expiry(rows: &[(ObjectKey, Revision)], limits: HistoryLimits, now: Timestamp) -> ExpiredRows {
     let parsed = rows
         .iter()
@@ -53,22 +59,23 @@ pub fn plan_expiry(rows: &[(ObjectKey, Revision)], limits: HistoryLimits, now: T
     let keep = |row: &Row<'_>| {
         if row.name.resource == PURGE_MARKS { limits.keep.max(MIN_PURGE_MARK_AGE) } else { limits.keep }
     };
-    let (mut expired, mut kept): (Vec<_>, Vec<_>) = parsed.partition(|row| now.since(row.name.time) >= keep(row));
+    let (mut expired, kept): (Vec<_>, Vec<_>) = parsed.partition(|row| now.since(row.name.time) >= keep(row));
     let next = kept.iter().map(|row| row.name.time + keep(row)).min();
-    kept.sort_unstable_by_key(|row| row.revision);
-    let (deletions, changes): (Vec<_>, Vec<_>) = kept.into_iter().partition(|row| row.name.kind.is_deletion());
+    let (mut deletions, mut by_object): (Vec<_>, Vec<_>) =
+        kept.into_iter().partition(|row| row.name.kind.is_deletion());
 
-    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
-    let (mut changes, surplus): (Vec<_>, Vec<_>) = changes.into_iter().rev().partition(|row| {
-        let count = counts.entry((row.name.name, row.name.resource, &*row.key.namespace)).or_default();
-        *count += 1;
-        *count <= MAX_CHANGES_PER_OBJECT
-    });
-    changes.reverse();
-    expired.extend(surplus);
+    let mut changes = Vec::with_capacity(by_object.len());
+    for object in by_object.chunk_by_mut(Row::is_of_same_object) {
+        sort_oldest_first(object);
+        let (surplus, newest) = object.split_at(object.len().saturating_sub(MAX_CHANGES_PER_OBJECT));
+        expired.extend_from_slice(surplus);
+        changes.extend_from_slice(newest);
+    }
+    sort_oldest_first(&mut changes);
+    sort_oldest_first(&mut deletions);
     expired.extend(excess(&changes, limits));
     expired.extend(excess_deletions(deletions, limits));
-    expired.sort_unstable_by_key(|row| row.revision);
+    sort_oldest_first(&mut expired);
     expired.dedup_by_key(|row| row.key);
     ExpiredRows { keys: expired.into_iter().map(|row| row.key.clone()).collect(), next }
 }
@@ -108,4 +115,8 @@ fn excess<'a>(rows: &[Row<'a>], limits: HistoryLimits) -> Vec<Row<'a>> {
         lost.push(first);
     }
     lost
+}
+
+fn sort_oldest_first(rows: &mut [Row<'_>]) {
+    rows.sort_unstable_by_key(|row| row.revision);
 }
