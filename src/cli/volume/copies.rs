@@ -28,6 +28,7 @@ use shoal_procedure::copies::NodeCopy;
 use shoal_world::clock::{Clock as _, SystemClock};
 
 const VOLUMES: &str = "/api/v1/persistentvolumes";
+const SNAPSHOTS: &str = "/apis/snapshot.storage.k8s.io/v1/volumesnapshots";
 const SNAPSHOT_CONTENTS: &str = "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents";
 const MAX_PARALLEL_REQUESTS: usize = 16;
 /// Longer than the server waits for a node, so that its reason is reported.
@@ -58,6 +59,8 @@ pub(super) async fn run(session: &Session, flags: &VolumeCopiesFlags, filter: &C
     // Read again, so that a volume that was just created, moved or deleted is neither orphaned nor missing.
     let after = session.get(VOLUMES, JSON).await?;
     let contents = session.find(SNAPSHOT_CONTENTS).await?.unwrap_or_default();
+    let snapshots = session.find(SNAPSHOTS).await?.unwrap_or_default();
+    sources.snapshots = items_by(&snapshots, "/metadata/uid");
     sources.volumes = items_by(&after, "/metadata/name");
     sources.contents = items_by(&contents, "/status/snapshotHandle");
     let mut missing = items_by(&before, "/metadata/name");

@@ -24,6 +24,8 @@ pub(super) struct CopySources<'a> {
     pub volumes: BTreeMap<&'a str, &'a Value>,
     /// The VolumeSnapshotContents, by their handle `NODE/ID`.
     pub contents: BTreeMap<&'a str, &'a Value>,
+    /// The VolumeSnapshots, by UID.
+    pub snapshots: BTreeMap<&'a str, &'a Value>,
 }
 
 /// One item of the output. A text that is unknown or does not apply is empty.
@@ -67,7 +69,7 @@ impl CopySources<'_> {
                 }));
             }
         }
-        // Only the trash and backups record a claim. They name it for the other copies after the objects are deleted.
+        // After a PersistentVolume is deleted, its copies that record the claim name it for the others.
         let recorded = copies.iter().map(|copy| (copy.volume.clone(), copy.claim.clone()));
         let current = self.volumes.iter().map(|(name, volume)| ((*name).to_owned(), claim_of(volume)));
         let claims: BTreeMap<String, String> =
@@ -95,6 +97,11 @@ impl CopySources<'_> {
                 .unwrap_or(otherwise)
                 .to_owned()
         };
+        let snapshot = content.and_then(|content| self.snapshots.get(text(content, "/spec/volumeSnapshotRef/uid")));
+        let source_claim = snapshot.and_then(|snapshot| {
+            let name = snapshot.pointer("/spec/source/persistentVolumeClaimName")?.as_str()?;
+            Some(format!("{}/{name}", text(snapshot, "/metadata/namespace")))
+        });
         let belongs_here = self.volumes.get(copy.volume.as_str()).is_some_and(|volume| {
             mapping::node_of(volume) == Some(node)
                 || ActiveMove::of_json(volume).is_some_and(|active| active.source == node || active.target == node)
@@ -107,7 +114,7 @@ impl CopySources<'_> {
         };
         ListedCopy {
             kind,
-            claim: copy.claim.clone(),
+            claim: source_claim.unwrap_or_else(|| copy.claim.clone()),
             volume: of_content("/spec/source/volumeHandle", &copy.volume),
             node: node.to_owned(),
             location: copy.path.clone(),
@@ -141,10 +148,14 @@ mod tests {
             "claimRef": { "namespace": "shop", "name": "db" },
             "csi": { "driver": PROVISIONER, "volumeAttributes": { "node": "a" } },
         } });
-        let content = json!({ "spec": { "source": { "volumeHandle": "bound" } } });
+        let content = json!({ "spec": { "source": { "volumeHandle": "gone" }, "volumeSnapshotRef": { "uid": "u" } } });
+        let snapshot = json!({
+            "metadata": { "namespace": "shop" }, "spec": { "source": { "persistentVolumeClaimName": "gone" } },
+        });
         let mut sources = CopySources {
             volumes: [("bound", &volume)].into(),
             contents: [("a/s1", &content)].into(),
+            snapshots: [("u", &snapshot)].into(),
             ..CopySources::default()
         };
         let saved = IndexedVolume { claim: "shop/old".into(), backups: vec![(Timestamp(1), "b1".into())] };
@@ -153,7 +164,7 @@ mod tests {
             ("a", CopyPlace::Live, "bound", "", ("live", "shop/db", false)),
             ("b", CopyPlace::Live, "bound", "", ("live", "shop/db", true)),
             ("a", CopyPlace::Staged, "unknown", "", ("staged", "", true)),
-            ("a", CopyPlace::Snapshot, "", "s1", ("snapshot", "shop/db", false)),
+            ("a", CopyPlace::Snapshot, "", "s1", ("snapshot", "shop/gone", false)),
             ("a", CopyPlace::Snapshot, "bound", "s2", ("snapshot", "shop/db", true)),
             ("a", CopyPlace::Trash, "deleted", "7", ("trash", "shop/old", false)),
         ] {
