@@ -18,6 +18,8 @@ use super::entry::OpenEntry;
 
 /// Belongs to the host, and is set again when the volume is mounted.
 const SELINUX_LABEL: &str = "security.selinux";
+/// XFS lists each ACL a second time under these names.
+const ACL_ALIASES: [&str; 2] = ["trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT"];
 /// The total for one file. It keeps a frame within its limit.
 const MAX_EXTENDED_BYTES: usize = 512 << 10;
 
@@ -32,10 +34,10 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    pub fn read(entry: &OpenEntry) -> io::Result<Self> {
+    pub fn read(entry: &OpenEntry, has_aliases: bool) -> io::Result<Self> {
         let (metadata, path) = (&entry.metadata, entry.path());
         let (mut extended, mut total) = (BTreeMap::new(), 0);
-        for name in extended_names(entry)? {
+        for name in extended_names(entry)?.into_iter().filter(|name| has_aliases || is_portable_attribute(name)) {
             let Some(value) = xattr::get_deref(&path, &name)? else { continue };
             total += name.len() + value.len();
             if total > MAX_EXTENDED_BYTES {
@@ -52,7 +54,11 @@ impl Attributes {
         lchown(path, Some(self.user), Some(self.group))?;
         // A new file inherits its directory's default ACL, which the original may not have.
         for name in extended_names(entry)?.iter().filter(|name| !self.extended.contains_key(name.as_bytes())) {
-            xattr::remove(path, name)?;
+            match xattr::remove(path, name) {
+                // An alias is removed together with its ACL.
+                Err(error) if error.raw_os_error() == Some(nix::libc::ENODATA) => {}
+                removed => removed?,
+            }
         }
         for (name, value) in &self.extended {
             xattr::set(path, OsStr::from_bytes(name), value)?;
@@ -63,6 +69,11 @@ impl Attributes {
         let modified = TimeSpec::new(self.modified.0, self.modified.1);
         Ok(utimensat(AT_FDCWD, path, &TimeSpec::UTIME_OMIT, &modified, UtimensatFlags::NoFollowSymlink)?)
     }
+}
+
+/// Whether an extended attribute belongs to the file, and not to its host or file system.
+pub fn is_portable_attribute(name: &OsStr) -> bool {
+    name != SELINUX_LABEL && !name.to_str().is_some_and(|name| ACL_ALIASES.contains(&name))
 }
 
 fn extended_names(entry: &OpenEntry) -> io::Result<Vec<OsString>> {

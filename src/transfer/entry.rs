@@ -9,15 +9,15 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{self, OFlag};
+use nix::fcntl::{self, AtFlags, OFlag};
 use nix::libc;
-use nix::sys::stat::Mode;
+use nix::sys::stat::{Mode, fstatat};
 use nix::sys::statfs::{self, BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
 
 use shoal_world::clock::{Clock as _, SystemClock};
 
-/// Each level holds a file descriptor and a stack frame.
-pub const MAX_DEPTH: usize = 256;
+/// The most levels that a path within `PATH_MAX` can have. Each holds a file descriptor, and each frame has a full path.
+pub const MAX_DEPTH: usize = 2048;
 /// A file that changed more recently could change again within the same tick of the file system's clock.
 const SETTLED_AFTER_SECONDS: i64 = 2;
 
@@ -28,12 +28,12 @@ pub struct OpenEntry {
 }
 
 /// The values that every write to a file changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
-    inode: u64,
-    size: u64,
-    modified: (i64, i64),
-    changed: (i64, i64),
+    pub inode: u64,
+    pub size: u64,
+    pub modified: (i64, i64),
+    pub changed: (i64, i64),
 }
 
 impl OpenEntry {
@@ -97,6 +97,26 @@ impl OpenEntry {
         open(libc::O_NONBLOCK | libc::O_NOATIME).or_else(|_| open(libc::O_NONBLOCK))
     }
 
+    /// Opens a regular file for reading. If it has a write lease, this waits until the holder gives that up, or until
+    /// the kernel ends it after `fs.lease-break-time`.
+    pub fn open_after_lease(&self) -> io::Result<File> {
+        match self.open(false) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => File::open(self.path()),
+            opened => opened,
+        }
+    }
+
+    /// The stamp of a regular file in this directory that has no other name. The file is not opened.
+    pub fn file_stamp(&self, name: &OsStr) -> Option<Stamp> {
+        let status = fstatat(&self.handle, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
+        (status.st_mode & libc::S_IFMT == libc::S_IFREG && status.st_nlink == 1).then_some(Stamp {
+            inode: status.st_ino,
+            size: status.st_size as u64,
+            modified: (status.st_mtime, status.st_mtime_nsec),
+            changed: (status.st_ctime, status.st_ctime_nsec),
+        })
+    }
+
     pub fn link_target(&self) -> io::Result<Vec<u8>> {
         Ok(fcntl::readlinkat(&self.handle, "")?.as_bytes().to_vec())
     }
@@ -119,8 +139,8 @@ impl OpenEntry {
         if self.metadata.ctime() >= now - SETTLED_AFTER_SECONDS {
             return Ok(None);
         }
-        if self.metadata.is_file() {
-            let file = self.open(false)?;
+        if self.metadata.is_file() && self.metadata.size() > 0 {
+            let file = self.open_after_lease()?;
             match statfs::fstatfs(&file)?.filesystem_type() {
                 TMPFS_MAGIC => return Ok(None),
                 EXT4_SUPER_MAGIC | XFS_SUPER_MAGIC | BTRFS_SUPER_MAGIC => write_back(&file)?,

@@ -48,6 +48,11 @@ pub(crate) enum Edit {
     Rename(Bytes),
     /// The last frame of each changed file or directory.
     Attributes(Attributes),
+    /// Allocates a range of a file. It is not sent to a node of an older release.
+    Reserve {
+        start: u64,
+        end: u64,
+    },
 }
 
 /// Receives the frames of a pass.

@@ -10,21 +10,29 @@ mod attributes;
 mod entry;
 mod frame;
 mod manifest;
+mod pass;
+mod reserved;
 mod scan;
 mod source;
 mod survey;
 mod target;
 #[cfg(test)]
 mod tests;
+mod walk;
 
 use std::io;
 use std::path::Path;
 
+pub use attributes::is_portable_attribute;
+pub use entry::{MAX_DEPTH, OpenEntry, Stamp};
 pub use frame::{CopyFrame, FrameCodec, FrameSink, MAX_FRAME_BYTES};
 pub use manifest::TreeDigest;
-pub use source::{CopySource, PassReport};
-pub use survey::{quiet_stamp, used_bytes};
+pub use pass::PassReport;
+pub use reserved::{reserve, reserved_ranges};
+pub use source::{CopySource, OmittedFiles};
+pub use survey::{quiet_stamp, used_bytes, used_bytes_without};
 pub use target::CopyTarget;
+pub use walk::{WalkedEntry, walk};
 
 /// Copies data that nothing writes to, and makes the copy durable.
 pub fn copy(from: &Path, to: &Path, is_cancelled: &dyn Fn() -> bool) -> io::Result<PassReport> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
-use std::os::unix::ffi::OsStrExt as _;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,6 +10,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::attributes::Attributes;
 use super::entry::Stamp;
+use super::walk::push_name;
 
 /// The unit in which changes are sent: one page of PostgreSQL. Its hash costs 1 MiB of memory for each GiB of data.
 pub const BLOCK_BYTES: usize = 8 << 10;
@@ -63,17 +63,44 @@ impl fmt::Display for TreeDigest {
 }
 
 impl Sent {
-    /// Nodes compare the results, so the input does not depend on the compiler or the architecture.
-    pub fn hash_into(&self, hasher: &mut Xxh3) {
-        hash_bytes(hasher, b'a', &rmp_serde::to_vec(&self.attributes).unwrap_or_default());
-        match &self.content {
-            SentContent::Directory(children) => {
-                hash_numbers(hasher, b'd', &[children.len() as u64]);
-                for (name, child) in children {
-                    hash_bytes(hasher, b'n', name.as_bytes());
-                    child.hash_into(hasher);
+    /// Visits each entry with its path: a directory before its entries, and those by name.
+    pub fn visit(&self, visit: &mut dyn FnMut(&[u8], &Self)) {
+        let mut path: Vec<u8> = Vec::new();
+        let mut levels = Vec::new();
+        let mut next = Some(self);
+        loop {
+            if let Some(sent) = next.take() {
+                visit(&path, sent);
+                if let SentContent::Directory(children) = &sent.content {
+                    levels.push((children.iter(), path.len()));
                 }
             }
+            let Some((children, length)) = levels.last_mut() else { return };
+            if let Some((name, child)) = children.next() {
+                path.truncate(*length);
+                push_name(&mut path, name);
+                next = Some(child);
+            } else {
+                levels.pop();
+            }
+        }
+    }
+
+    pub fn checksum(&self, path: &[u8]) -> u64 {
+        let mut hasher = Xxh3::new();
+        self.hash_into(path, &mut hasher);
+        hasher.digest()
+    }
+
+    /// Hashes this entry without its children. Nodes compare the results, so the input does not depend on the release,
+    /// the compiler or the architecture.
+    pub fn hash_into(&self, path: &[u8], hasher: &mut Xxh3) {
+        if let Some(name) = path.rsplit(|byte| *byte == b'/').next().filter(|name| !name.is_empty()) {
+            hash_bytes(hasher, b'n', name);
+        }
+        hash_bytes(hasher, b'a', &rmp_serde::to_vec(&self.attributes).unwrap_or_default());
+        match &self.content {
+            SentContent::Directory(children) => hash_numbers(hasher, b'd', &[children.len() as u64]),
             SentContent::File { size, chunks, .. } => {
                 hash_numbers(hasher, b'f', &[*size, chunks.len() as u64]);
                 for (offset, blocks) in chunks {

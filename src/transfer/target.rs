@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use nix::sys::stat::{Mode, SFlag, mknod};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::entry::{MAX_DEPTH, OpenEntry};
 use super::frame::{CopyFrame, Edit, FrameSink};
+use super::reserved::reserve;
 
 /// Up to this many changed files are synced one by one. `syncfs` also waits for the writes of other volumes.
 const MAX_SYNCED_SINGLY: usize = 128;
@@ -119,8 +119,8 @@ impl CopyTarget {
                 let file = at.file()?;
                 file.set_len(size)?;
                 // Writes inside an image must not fail later because the node's disk is full.
-                if path.is_empty() && size > 0 {
-                    allocate(&file, size)?;
+                if path.is_empty() {
+                    reserve(&file, 0..size)?;
                 }
                 self.current = Some((path.clone(), file));
                 Ok(())
@@ -140,6 +140,7 @@ impl CopyTarget {
                 attributes.apply(&entry, &at.path())?;
                 self.remember(&entry)
             }
+            Edit::Reserve { start, end } => reserve(&at.entry()?.open(true)?, start..end),
             Edit::Data { .. } => Ok(()),
         }
     }
@@ -229,11 +230,4 @@ impl Location {
 fn start_writeback(file: &File) {
     // SAFETY: the call takes an open descriptor and integers.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
-}
-
-fn allocate(file: &File, size: u64) -> io::Result<()> {
-    match fallocate(file, FallocateFlags::empty(), 0, size as i64) {
-        Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(()),
-        Err(errno) => Err(errno.into()),
-    }
 }

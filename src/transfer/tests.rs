@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroUsize;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use nix::libc;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 
 use super::frame::Edit;
@@ -211,10 +213,11 @@ fn write_through_a_dirty_mapping_is_noticed() {
     // A file on tmpfs never has a reliable stamp.
     if before.is_some() {
         assert_eq!((rig.pass().read_bytes, quiet_stamp(&rig.from).unwrap()), (0, before));
+        assert!(!rig.pass().has_changes);
     }
     store(2);
     assert!(before.is_none() || quiet_stamp(&rig.from).unwrap() != before);
-    rig.exact_pass();
+    assert!(rig.exact_pass().has_changes);
     // SAFETY: as above.
     unsafe { munmap(page, 4096) }.unwrap();
 }
@@ -229,6 +232,10 @@ fn digest_notices_one_changed_byte() {
     file.write_all_at(&[2], 40_000).unwrap();
     file.set_modified(modified).unwrap();
     assert_ne!(digest(&rig.to, &|| false).unwrap(), rig.source.digest());
+    let mut copy = CopySource::open(&rig.to).unwrap();
+    copy.pass(&mut Discard, &|| false).unwrap();
+    assert_eq!(copy.first_difference(&mut rig.source.checksums().into_iter()).unwrap(), "data");
+    assert_eq!(copy.first_difference(&mut copy.checksums().into_iter()), None);
 }
 
 #[test]
@@ -280,4 +287,58 @@ fn target_removes_a_deep_tree_on_a_small_stack() {
     let remove = move || target.send(CopyFrame { path: Bytes::from_static(b"deep"), edit: Edit::Remove });
     std::thread::Builder::new().stack_size(128 << 10).spawn(remove).unwrap().join().unwrap().unwrap();
     assert!(!deep.exists());
+}
+
+#[test]
+fn deep_tree_is_copied() {
+    let mut rig = Rig::directory();
+    fs::create_dir_all(rig.from.join("d/".repeat(300))).unwrap();
+    assert_eq!(rig.exact_pass().entries, 301);
+    used_bytes(&rig.to).unwrap();
+}
+
+#[test]
+fn reserved_space_is_kept_unless_the_peer_is_older() {
+    for is_legacy in [false, true] {
+        let mut rig = Rig::directory();
+        rig.source = rig.source.with_legacy_peer(is_legacy);
+        let file = File::create(rig.from.join("log")).unwrap();
+        file.set_len(1 << 20).unwrap();
+        reserve(&file, 0..1 << 20).unwrap();
+        file.write_all_at(b"row", 0).unwrap();
+        rig.exact_pass();
+        assert_eq!(used_bytes(&rig.to).unwrap() < 1 << 20, is_legacy);
+    }
+}
+
+#[test]
+fn aliases_of_acls_are_not_portable() {
+    let names = ["trusted.SGI_ACL_FILE", "trusted.SGI_ACL_DEFAULT", "system.posix_acl_access", "trusted.other"];
+    assert_eq!(names.map(|name| is_portable_attribute(name.as_ref())), [false, false, true, true]);
+}
+
+#[test]
+fn pass_waits_for_a_lease_unless_its_holder_is_frozen() {
+    let mut rig = Rig::directory();
+    let file = File::create(rig.from.join("leased")).unwrap();
+    // SAFETY: the calls take an open descriptor and integers.
+    let control = |command: i32, value: i32| unsafe { libc::fcntl(file.as_raw_fd(), command, value) };
+    // Without an owner, no process gets SIGIO when the lease is broken.
+    let lease = || control(libc::F_SETLEASE, libc::F_WRLCK) == 0 && control(libc::F_SETOWN, 0) == 0;
+    assert!(lease());
+    let mut frozen = CopySource::open(&rig.from).unwrap();
+    frozen.expect_frozen_writers();
+    assert_eq!(frozen.pass(&mut Discard, &|| false).unwrap_err().kind(), io::ErrorKind::ResourceBusy);
+    control(libc::F_SETLEASE, libc::F_UNLCK);
+    assert!(lease());
+    std::thread::scope(|scope| {
+        let pass = scope.spawn(|| rig.pass());
+        while control(libc::F_GETLEASE, 0) == libc::F_WRLCK && !pass.is_finished() {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        control(libc::F_SETLEASE, libc::F_UNLCK);
+    });
+    assert!(!lease(), "the source keeps the file open");
+    rig.source.expect_frozen_writers();
+    rig.exact_pass();
 }

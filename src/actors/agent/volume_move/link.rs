@@ -2,6 +2,9 @@
 //!
 //! Each message is a kind byte, a big-endian `u32` length and a body. The source sends frames and checkpoints. The target
 //! answers the start and each checkpoint with `Ack`, and sends `Busy` while it verifies. Failures travel through the store.
+//!
+//! If both nodes have the extensions, the target answers a wrong digest with `Mismatch`. The source then sends a `Checksum`
+//! for each entry and an `Ack`, so that the target can name the first path that differs.
 
 use std::io;
 use std::sync::Arc;
@@ -14,10 +17,12 @@ use tokio_util::sync::CancellationToken;
 
 use shoal_mesh::fabric::{Duplex, ReceiveStream, SendStream};
 use shoal_procedure::copies::DataIdentity;
-use shoal_transfer::{CopyFrame, FrameCodec, FrameSink, MAX_FRAME_BYTES, TreeDigest};
+use shoal_transfer::{CopyFrame, CopySource, FrameCodec, FrameSink, MAX_FRAME_BYTES, TreeDigest};
 
 pub(super) const ACTOR: &str = "volume-moves";
 pub(super) const VERSION: u16 = 1;
+/// The grant of a target that has the extensions. That of an older release is empty.
+pub(super) const EXTENDED: &[u8] = b"extended";
 /// Small frames are gathered up to this size.
 const BUFFER_BYTES: usize = 128 << 10;
 
@@ -29,6 +34,9 @@ pub(super) struct TransferOffer {
     pub id: String,
     /// The space that the copy needs.
     pub needed_bytes: u64,
+    /// Whether the source has the extensions: `Mismatch`, reserved space, and digests without XFS's aliases of ACLs.
+    #[serde(default)]
+    pub is_extended: bool,
     /// `None` from an older release.
     pub data: Option<DataIdentity>,
 }
@@ -48,6 +56,8 @@ pub(super) enum LinkMessage {
     Checkpoint(Checkpoint),
     Ack,
     Busy,
+    Mismatch,
+    Checksum(u64),
 }
 
 /// Shared between a transfer's thread and the future that supervises it.
@@ -90,20 +100,22 @@ impl TransferLink {
         })
     }
 
-    /// Frames may stay in the buffer until another message follows.
+    /// Frames and checksums may stay in the buffer until another message follows.
     pub fn write(&mut self, message: &LinkMessage) -> io::Result<()> {
         let (kind, body) = match message {
             LinkMessage::Frame(frame) => (0, self.codec.encode(frame)?),
             LinkMessage::Checkpoint(checkpoint) => (1, serde_json::to_vec(checkpoint)?),
             LinkMessage::Ack => (2, Vec::new()),
             LinkMessage::Busy => (3, Vec::new()),
+            LinkMessage::Mismatch => (4, Vec::new()),
+            LinkMessage::Checksum(checksum) => (5, checksum.to_be_bytes().to_vec()),
         };
         let Self { send, runtime, control, .. } = self;
         block_on(runtime, control, async {
             send.write_u8(kind).await?;
             send.write_u32(body.len().try_into().map_err(io::Error::other)?).await?;
             send.write_all(&body).await?;
-            if kind == 0 { Ok(()) } else { send.flush().await }
+            if matches!(kind, 0 | 5) { Ok(()) } else { send.flush().await }
         })
     }
 
@@ -123,15 +135,22 @@ impl TransferLink {
             1 => LinkMessage::Checkpoint(serde_json::from_slice(body)?),
             2 => LinkMessage::Ack,
             3 => LinkMessage::Busy,
+            4 => LinkMessage::Mismatch,
+            5 => LinkMessage::Checksum(u64::from_be_bytes(body.as_slice().try_into().map_err(|_| unexpected())?)),
             _ => return Err(unexpected()),
         })
     }
 
-    pub fn read_ack(&mut self) -> io::Result<()> {
+    pub fn read_ack(&mut self, source: &CopySource) -> io::Result<()> {
         loop {
             match self.read()? {
                 LinkMessage::Ack => return Ok(()),
                 LinkMessage::Busy => {}
+                // The target reports the failure, which ends this wait.
+                LinkMessage::Mismatch => {
+                    source.checksums().into_iter().try_for_each(|sum| self.write(&LinkMessage::Checksum(sum)))?;
+                    self.write(&LinkMessage::Ack)?;
+                }
                 _ => return Err(unexpected()),
             }
         }

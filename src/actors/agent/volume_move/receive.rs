@@ -54,6 +54,8 @@ struct TargetEnd {
     control: Arc<TransferControl>,
     /// Reads the copy back. After its first pass it reads only the files that have changed.
     verifier: Option<CopySource>,
+    /// Whether the source has the extensions of the protocol.
+    is_extended: bool,
     /// The thread holds the volume's lock too, so that no later task starts before a cancelled transfer has stopped writing.
     _lock: Arc<OwnedMutexGuard<()>>,
 }
@@ -75,6 +77,10 @@ impl Streams for MoveStreams {
 
 #[async_trait]
 impl Stream for Receiver {
+    fn grant(&mut self) -> Bytes {
+        Bytes::from_static(link::EXTENDED)
+    }
+
     async fn serve(self: Box<Self>, duplex: Duplex) {
         if let Err(error) = Box::pin(self.run(duplex)).await {
             tracing::warn!(volume = self.offer.volume, %error, "failed to receive a volume");
@@ -111,8 +117,15 @@ impl Receiver {
             let path = self.prepare(&state).await.map_err(|error| error.to_string())?;
             let Some(open) = link.lock().take() else { return Ok(()) };
             let local = mover.local.clone();
-            let mut end =
-                TargetEnd { link: open, local, path, control: control.clone(), verifier: None, _lock: lock.clone() };
+            let mut end = TargetEnd {
+                link: open,
+                local,
+                path,
+                control: control.clone(),
+                verifier: None,
+                is_extended: self.offer.is_extended,
+                _lock: lock.clone(),
+            };
             let thread = spawn_blocking(move || (end.receive(), end.into_link()));
             let (received, open) = thread.await.map_err(|error| error.to_string())?;
             *link.lock() = Some(open);
@@ -203,7 +216,7 @@ impl TargetEnd {
                         return Ok(checkpoint.digest);
                     }
                 }
-                LinkMessage::Ack | LinkMessage::Busy => return Err(link::unexpected()),
+                _ => return Err(link::unexpected()),
             }
             if checked_at.elapsed() >= SPACE_INTERVAL {
                 checked_at = Instant::now();
@@ -230,18 +243,32 @@ impl TargetEnd {
             )
         });
         synced?;
-        match found? {
-            found if found == checkpoint.digest => Ok(()),
-            found => Err(io::Error::other(format!(
-                "its checksum is {found}, and the source's is {}; the two file systems may differ in their support for \
-                 timestamps or extended attributes",
-                checkpoint.digest
-            ))),
+        let found = found?;
+        if found == checkpoint.digest {
+            return Ok(());
         }
+        let difference = match self.first_difference() {
+            Some(path) => format!("the first difference from the source is in {path}"),
+            None => format!("its checksum is {found}, and the source's is {}", checkpoint.digest),
+        };
+        Err(io::Error::other(format!(
+            "{difference}; the two file systems may differ in their support for timestamps or extended attributes"
+        )))
+    }
+
+    fn first_difference(&mut self) -> Option<String> {
+        let verifier = self.verifier.take().filter(|_| self.is_extended)?;
+        self.link.write(&LinkMessage::Mismatch).ok()?;
+        let checksums = std::iter::from_fn(|| match self.link.read() {
+            Ok(LinkMessage::Checksum(checksum)) => Some(checksum),
+            _ => None,
+        });
+        verifier.first_difference(&mut checksums.fuse())
     }
 
     fn read_back(&mut self) -> io::Result<TreeDigest> {
-        let mut verifier = self.verifier.take().map_or_else(|| CopySource::open(&self.path), Ok)?;
+        let verifier = self.verifier.take().map_or_else(|| CopySource::open(&self.path), Ok)?;
+        let mut verifier = verifier.with_legacy_peer(!self.is_extended);
         let (link, told_at) = (RefCell::new(&mut self.link), Cell::new(Instant::now()));
         let is_cancelled = || {
             let is_due = told_at.get().elapsed() >= BUSY_INTERVAL;

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::link::{ACTOR, Checkpoint, LinkMessage, TransferControl, TransferLink, TransferOffer, VERSION};
+use super::link::{ACTOR, Checkpoint, EXTENDED, LinkMessage, TransferControl, TransferLink, TransferOffer, VERSION};
 use super::marker;
 use super::mover::{MovingVolume, VolumeMover};
 use crate::agent::mounter;
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
+use shoal_mesh::fabric::Duplex;
 use shoal_model::NodeId;
 use shoal_procedure::volume_move::record::{MarkerRole, MoveMarker, MovePhase, MoveProgress, MoveRecord};
 use shoal_runtime::Error;
@@ -22,6 +24,9 @@ use shoal_transfer::{CopySource, PassReport};
 use shoal_world::task::spawn_blocking;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the source waits for a target whose node process is restarting.
+const RESTART_TIMEOUT: Duration = Duration::from_mins(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// The most passes between the verification and the stop.
 const MAX_CATCH_UP_PASSES: u32 = 5;
 /// After a pass this short, another one would not shorten the stop noticeably.
@@ -87,6 +92,7 @@ impl Sender<'_> {
     async fn open(&self) -> io::Result<SourceEnd> {
         let volume = &self.state.volume;
         let path = self.mover.local.path(volume).map_err(io::Error::other)?;
+        let data = self.mover.local.label(&path).await.map_err(io::Error::other)?.map(|label| label.data);
         let is_image = LocalVolumes::is_image(volume);
         let survey = move || {
             let bytes = if is_image { path.metadata()?.len() } else { shoal_transfer::used_bytes(&path)? };
@@ -95,19 +101,42 @@ impl Sender<'_> {
         let unreadable = |error: io::Error| io::Error::other(format!("failed to read the volume's data: {error}"));
         let (source, needed_bytes) = spawn_blocking(survey).await?.map_err(unreadable)?;
         self.progress.send_replace(MoveProgress::Copying { sent_bytes: 0, total_bytes: needed_bytes });
-        let offer = TransferOffer { volume: volume.handle.clone(), id: self.record.id.clone(), needed_bytes };
-        let target = &self.record.target;
-        let to = Address::new(&NodeId(target.as_str().into()), ACTOR);
-        let opened = self.mover.mesh.open(&to, Class::Bulk, VERSION, serde_json::to_vec(&offer)?.into(), OPEN_TIMEOUT);
-        let (_, duplex) = opened.await.map_err(|error| match error {
-            CallError::Refused(Rejection::UnknownActor(_)) => {
-                io::Error::other(format!("node {target} cannot receive volumes; it may run an older release"))
-            }
-            error => io::Error::other(format!("failed to connect to node {target}: {error}")),
-        })?;
+        let offer = TransferOffer {
+            volume: volume.handle.clone(),
+            id: self.record.id.clone(),
+            needed_bytes,
+            is_extended: true,
+            data,
+        };
+        let (grant, duplex) = self.connect(&offer).await?;
+        let source = source.with_legacy_peer(grant != EXTENDED);
         let end =
             SourceEnd { source, link: TransferLink::new(duplex, self.control.clone())?, control: self.control.clone() };
-        Ok(end.run(|end| end.link.read_ack()).await?.0)
+        Ok(end.run(|end| end.link.read_ack(&end.source)).await?.0)
+    }
+
+    /// Opens the stream to the target. A node stays Ready while its process restarts, so a move may begin then.
+    async fn connect(&self, offer: &TransferOffer) -> io::Result<(Bytes, Duplex)> {
+        let target = &self.record.target;
+        let to = Address::new(&NodeId(target.as_str().into()), ACTOR);
+        let deadline = Instant::now() + RESTART_TIMEOUT;
+        loop {
+            let head = serde_json::to_vec(offer)?.into();
+            let message = match self.mover.mesh.open(&to, Class::Bulk, VERSION, head, OPEN_TIMEOUT).await {
+                Ok(opened) => return Ok(opened),
+                Err(CallError::Refused(Rejection::UnknownActor(_))) => {
+                    format!("node {target} cannot receive volumes; it is still starting, or may run an older release")
+                }
+                Err(error @ CallError::Refused(_)) => {
+                    return Err(io::Error::other(format!("failed to connect to node {target}: {error}")));
+                }
+                Err(error) => format!("failed to connect to node {target}: {error}"),
+            };
+            if Instant::now() >= deadline {
+                return Err(io::Error::other(message));
+            }
+            sleep(RECONNECT_INTERVAL).await;
+        }
     }
 
     /// Copies and verifies everything, and then repeats passes until they stop getting shorter.
@@ -206,6 +235,6 @@ impl SourceEnd {
 
     fn checkpoint(&mut self, verifies: bool, is_last: bool) -> io::Result<()> {
         self.link.write(&LinkMessage::Checkpoint(Checkpoint { digest: self.source.digest(), verifies, is_last }))?;
-        self.link.read_ack()
+        self.link.read_ack(&self.source)
     }
 }

@@ -38,6 +38,7 @@ use crate::{directory, mounts};
 use shoal_model::CollectTree as _;
 use shoal_node::volume::{ENFORCE, NodeVolume, PROVISIONER};
 use shoal_procedure::copies::CopyLabel;
+use shoal_transfer::{OmittedFiles, Stamp};
 use shoal_world::task::spawn_blocking;
 
 pub(super) const STAGING: &str = "staging";
@@ -62,7 +63,7 @@ pub struct CopySettings {
 pub struct ConsistentCopy {
     /// The size of all copied files.
     pub total_bytes: u64,
-    /// Zero if no pod was running.
+    /// Zero if no pod was running, or nothing was written.
     pub frozen_for: Duration,
     /// The machine's uptime at the instant whose data the copy has.
     pub taken_at: Duration,
@@ -214,13 +215,28 @@ impl LocalVolumes {
         self: &Arc<Self>,
         copies: Vec<(NodeVolume, PathBuf)>,
     ) -> Result<ConsistentCopy, Error> {
+        Ok(self.copy_omitting(copies, Arc::default()).await?.0)
+    }
+
+    /// The same, but files with one of the `omitted` stamps may become holes. Also returns those files for each copy.
+    pub async fn copy_omitting(
+        self: &Arc<Self>,
+        copies: Vec<(NodeVolume, PathBuf)>,
+        omitted: Arc<BTreeSet<Stamp>>,
+    ) -> Result<(ConsistentCopy, Vec<OmittedFiles>), Error> {
         let pairs = copies.iter().map(|(volume, target)| Ok((self.path(volume)?, target.clone())));
         let pairs = pairs.collect::<Result<Vec<_>, Error>>()?;
         self.run(move |this, is_cancelled| {
             let volumes: Vec<_> = copies.iter().map(|(volume, _)| volume).collect();
-            this.copy_with(&pairs, is_cancelled, |passes| {
-                passes.copy_ahead(&|| this.flush(&volumes))?;
-                this.last_pass(&volumes, passes)
+            this.copy_with(&pairs, &omitted, is_cancelled, |passes| {
+                let copy = match passes.copy_ahead(&|| this.flush(&volumes))? {
+                    // Only a freeze leaves the journal in a mounted image clean.
+                    Some(taken_at) if !volumes.iter().copied().any(Self::is_image) => {
+                        ConsistentCopy { total_bytes: passes.total_bytes(), frozen_for: Duration::ZERO, taken_at }
+                    }
+                    _ => this.last_pass(&volumes, passes)?,
+                };
+                Ok((copy, passes.omitted_files()))
             })
         })
         .await
@@ -230,7 +246,7 @@ impl LocalVolumes {
     pub async fn copy(self: &Arc<Self>, from: &Path, to: &Path) -> Result<(), Error> {
         let pairs = [(from.to_owned(), to.to_owned())];
         let one_pass = |passes: &mut CopyPasses<'_>| passes.pass(&|| false).map(drop);
-        self.run(move |this, is_cancelled| this.copy_with(&pairs, is_cancelled, one_pass)).await
+        self.run(move |this, is_cancelled| this.copy_with(&pairs, &Arc::default(), is_cancelled, one_pass)).await
     }
 
     /// Discards the volume's staged copy and prepares a new one: an empty directory with its quota, or the path for an image.
@@ -354,12 +370,13 @@ impl LocalVolumes {
     fn copy_with<T>(
         &self,
         pairs: &[(PathBuf, PathBuf)],
+        omitted: &Arc<BTreeSet<Stamp>>,
         is_cancelled: &dyn Fn() -> bool,
         steps: impl FnOnce(&mut CopyPasses<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
         let _copies = self.lock_copies(pairs.iter().map(|(_, target)| target));
         let check_space = |bytes| self.check_space(bytes);
-        let mut passes = CopyPasses::open(pairs, &check_space, is_cancelled)?;
+        let mut passes = CopyPasses::open(pairs, omitted, &check_space, is_cancelled)?;
         let copied = steps(&mut passes).and_then(|result| passes.sync().map(|()| result));
         drop(passes);
         if copied.is_err() {
@@ -381,6 +398,9 @@ impl LocalVolumes {
         }
         let set = self.freeze_set(&records)?;
         let has_pods = !set.pods.is_empty();
+        if has_pods {
+            passes.expect_frozen_writers();
+        }
         let began = uptime();
         let freeze = (!set.is_empty()).then(|| Freeze::begin(set)).transpose()?;
         let is_expired = || freeze.as_ref().is_some_and(Freeze::is_expired);

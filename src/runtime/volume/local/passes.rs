@@ -1,17 +1,19 @@
 //! The passes of a copy within one node. They stop before the disk is full.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::libc;
 
 use crate::clock::uptime;
-use shoal_transfer::{CopySource, CopyTarget};
+use shoal_transfer::{CopySource, CopyTarget, OmittedFiles, PassReport, Stamp, used_bytes_without};
 
 /// The most passes before the freeze.
 const MAX_PASSES_AHEAD: u32 = 5;
@@ -33,12 +35,14 @@ struct OneCopy<'a> {
     inode: u64,
     source: CopySource,
     target: CopyTarget,
+    last_pass: PassReport,
 }
 
 impl<'a> CopyPasses<'a> {
-    /// Opens each pair of a source and a target, if the disk has space for all.
+    /// Opens each pair of a source and a target, if the disk has space for all. See [`CopySource::omitting`].
     pub fn open(
         pairs: &'a [(PathBuf, PathBuf)],
+        omitted: &Arc<BTreeSet<Stamp>>,
         check_space: &'a dyn Fn(u64) -> io::Result<()>,
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
@@ -49,33 +53,40 @@ impl<'a> CopyPasses<'a> {
             if target.parent().is_some_and(has_reflinks) {
                 continue;
             }
-            let bytes = if found.is_file() { found.len() } else { shoal_transfer::used_bytes(path)? };
+            let bytes = if found.is_file() { found.len() } else { used_bytes_without(path, omitted)? };
             needed_bytes = needed_bytes.saturating_add(bytes);
         }
         check_space(needed_bytes)?;
         let open = |(path, target): &'a (PathBuf, PathBuf)| {
             let inode = fs::metadata(path)?.ino();
-            Ok(OneCopy { path, inode, source: CopySource::open(path)?, target: CopyTarget::create(target)? })
+            let source = CopySource::open(path)?.omitting(Arc::clone(omitted));
+            Ok(OneCopy { path, inode, source, target: CopyTarget::create(target)?, last_pass: PassReport::default() })
         };
         Ok(Self { copies: pairs.iter().map(open).collect::<io::Result<_>>()?, check_space, is_cancelled })
     }
 
     /// Copies while the sources change, until the passes stop getting shorter. Calls `flush` before each.
-    pub fn copy_ahead(&mut self, flush: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
+    ///
+    /// If a pass finds no change, returns the uptime at its start: the copies have the data of that instant.
+    pub fn copy_ahead(&mut self, flush: &dyn Fn() -> io::Result<()>) -> io::Result<Option<Duration>> {
         let mut previous = Duration::MAX;
         for _ in 0..MAX_PASSES_AHEAD {
             let began = uptime();
             flush()?;
             self.pass(&|| false)?;
+            if !self.copies.iter().any(|copy| copy.last_pass.has_changes) {
+                return Ok(Some(began));
+            }
             // Otherwise the writeback of this pass would throttle the last one.
             self.sync()?;
             let took = uptime().saturating_sub(began);
-            if took < SHORT_PASS || took > previous / 4 * 3 {
+            let is_busy = self.copies.iter().any(|copy| copy.last_pass.has_recent_writes);
+            if is_busy && (took < SHORT_PASS || took > previous / 4 * 3) {
                 break;
             }
             previous = took;
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Copies the changes since the last pass, unless `is_expired` ends it. Returns the size of all files.
@@ -92,12 +103,23 @@ impl<'a> CopyPasses<'a> {
             }
             is_full.get() || is_expired() || (self.is_cancelled)()
         };
-        let mut total_bytes = 0;
         for copy in &mut self.copies {
             let report = copy.source.pass(&mut copy.target, &must_stop);
-            total_bytes += report.map_err(|error| space_error.take().unwrap_or(error))?.total_bytes;
+            copy.last_pass = report.map_err(|error| space_error.take().unwrap_or(error))?;
         }
-        Ok(total_bytes)
+        Ok(self.total_bytes())
+    }
+
+    pub fn total_bytes(&self) -> u64 {
+        self.copies.iter().map(|copy| copy.last_pass.total_bytes).sum()
+    }
+
+    pub fn expect_frozen_writers(&mut self) {
+        self.copies.iter_mut().for_each(|copy| copy.source.expect_frozen_writers());
+    }
+
+    pub fn omitted_files(&self) -> Vec<OmittedFiles> {
+        self.copies.iter().map(|copy| copy.source.omitted_files()).collect()
     }
 
     /// Whether no source was replaced since the first pass, as an offline expansion replaces an image.

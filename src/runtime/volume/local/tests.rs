@@ -173,6 +173,20 @@ async fn snapshot_has_one_instant_of_all_pods_of_a_volume() {
 }
 
 #[tokio::test]
+async fn idle_volume_is_copied_without_a_freeze() {
+    let mut host = Host::new("xfs");
+    let source = volume("source", "none", 32);
+    host.driver().provision(&source).await.unwrap();
+    let live = host.mount(&source, &["one"]).await;
+    fs::write(live.join("rows"), "text").unwrap();
+    host.run("one", "exec sleep 600", &live);
+    until(|| shoal_transfer::quiet_stamp(&live).unwrap().is_some()).await;
+    let target = host.volumes.area("backup").unwrap().join("copy");
+    let copy = host.volumes.copy_consistently(vec![(source, target.clone())]).await.unwrap();
+    assert_eq!((copy.frozen_for, copy.total_bytes, length(target.join("rows"))), (Duration::ZERO, 4, 4));
+}
+
+#[tokio::test]
 async fn snapshot_on_xfs_shares_blocks_with_its_source() {
     let host = Host::new("xfs");
     let source = volume("source", "none", 64);

@@ -19,6 +19,7 @@ pub fn receive_volume(directory: &Path, duplex: Duplex) -> io::Result<()> {
         path: directory.join("volume"),
         control,
         verifier: None,
+        is_extended: true,
         _lock: Arc::new(lock),
     };
     end.receive().map(drop)
