@@ -27,6 +27,7 @@ mod location;
 mod lock;
 mod manifest;
 mod metadata;
+mod packs;
 mod relay;
 mod repository;
 mod request;
@@ -35,6 +36,7 @@ mod s3;
 mod source;
 #[cfg(test)]
 mod tests;
+mod trees;
 mod volume;
 mod worker;
 
@@ -50,5 +52,5 @@ pub use request::request_job;
 pub use retention::{Expiry, expired, expired_forgetting, expired_overall};
 pub use s3::S3Location;
 pub use source::{ByteMeter, VolumeCapture};
-pub use volume::{PendingSnapshot, VolumeKey, VolumeRepository};
+pub use volume::{PendingSnapshot, StartedSave, VolumeKey, VolumeRepository};
 pub use worker::{JobLink, serve_job};

@@ -1,10 +1,12 @@
 //! Converts between the metadata of files and the nodes of restic's trees.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -13,12 +15,16 @@ use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 
+use shoal_transfer::{is_portable_attribute, reserve};
+
 /// The name of a volume's directory or image in the root of its snapshot.
 pub(crate) const ROOT_NAME: &str = "volume";
-/// The deepest tree that is saved or restored. Each level holds a descriptor, and containers choose the depth.
-pub(crate) const MAX_DEPTH: usize = 256;
-/// The label belongs to the host, and the runtime sets it again.
-const SELINUX_LABEL: &str = "security.selinux";
+/// restic's format has no field for reserved space. It is stored after this prefix as the name of the file's group,
+/// which neither restic nor older releases use in a restore.
+const RESERVED_PREFIX: &str = "reserved:";
+/// The name of an attribute must be stored as UTF-8. In other names, each byte above 127 becomes the private-use
+/// character with this offset.
+const ESCAPE_OFFSET: u32 = 0xEF00;
 /// restic stores Go's `fs.FileMode`. These are setuid, setgid and the sticky bit, in Linux and in Go.
 const SPECIAL_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
@@ -50,22 +56,37 @@ pub(crate) fn describe(path: &Path, name: &OsStr, status: &fs::Metadata) -> io::
         uid: Some(status.uid()),
         gid: Some(status.gid()),
         size: if kind.is_file() { status.len() } else { 0 },
+        links: if kind.is_dir() { 0 } else { status.nlink() },
         ..Metadata::default()
     };
     read_xattrs(path, &mut metadata)?;
     Ok(Node::new_node(name, node_type, metadata))
 }
 
-/// Sets the owner, mode, extended attributes and time of the file at `path`, without following it.
+/// Sets the reserved space, owner, mode, extended attributes and time of the file at `path`, without following it.
 pub(crate) fn apply(path: &Path, node: &Node) -> io::Result<()> {
-    // The owner comes first: changing it clears setuid and file capabilities.
+    if let Some(ranges) = node.meta.group.as_deref().and_then(|text| text.strip_prefix(RESERVED_PREFIX))
+        && fs::symlink_metadata(path)?.is_file()
+    {
+        let file = File::options().write(true).custom_flags(nix::libc::O_NOFOLLOW).open(path)?;
+        for (start, end) in ranges.split(',').filter_map(|range| range.split_once('-')) {
+            reserve(
+                &file,
+                start.parse::<u64>().map_err(io::Error::other)?..end.parse::<u64>().map_err(io::Error::other)?,
+            )?;
+        }
+    }
+    // The owner precedes the mode: changing it clears setuid and file capabilities.
     lchown(path, node.meta.uid, node.meta.gid)?;
     if let Some(mode) = node.meta.mode.filter(|_| !node.is_symlink()) {
         let special: u32 = SPECIAL_BITS.iter().filter(|(_, go)| mode & go != 0).map(|(linux, _)| linux).sum();
         fs::set_permissions(path, Permissions::from_mode(mode & 0o777 | special))?;
     }
-    for attribute in node.meta.extended_attributes.iter().filter(|attribute| attribute.name != SELINUX_LABEL) {
-        xattr::set(path, &attribute.name, attribute.value.as_deref().unwrap_or_default())?;
+    for attribute in &node.meta.extended_attributes {
+        let name = decode_name(&attribute.name);
+        if is_portable_attribute(&name) {
+            xattr::set(path, name, attribute.value.as_deref().unwrap_or_default())?;
+        }
     }
     if let Some(mtime) = node.meta.mtime {
         let nanoseconds = mtime.as_nanosecond();
@@ -79,7 +100,7 @@ pub(crate) fn apply(path: &Path, node: &Node) -> io::Result<()> {
 fn read_xattrs(path: &Path, metadata: &mut Metadata) -> io::Result<()> {
     let mut names: Vec<_> = match xattr::list(path) {
         Err(error) if error.raw_os_error() == Some(nix::libc::EOPNOTSUPP) => return Ok(()),
-        names => names?.filter(|name| name != SELINUX_LABEL).collect(),
+        names => names?.filter(|name| is_portable_attribute(name)).collect(),
     };
     names.sort();
     for name in names {
@@ -87,8 +108,30 @@ fn read_xattrs(path: &Path, metadata: &mut Metadata) -> io::Result<()> {
         metadata.extended_attributes.push(serde_json::from_str(r#"{"name": "", "value": null}"#)?);
         if let Some(attribute) = metadata.extended_attributes.last_mut() {
             attribute.value = xattr::get(path, &name)?;
-            attribute.name = name.to_string_lossy().into_owned();
+            attribute.name = encode_name(&name);
         }
     }
     Ok(())
+}
+
+/// The value for a node's `group`.
+pub(crate) fn encode_reserved(ranges: &[Range<u64>]) -> Option<String> {
+    let ranges: Vec<_> = ranges.iter().map(|range| format!("{}-{}", range.start, range.end)).collect();
+    (!ranges.is_empty()).then(|| format!("{RESERVED_PREFIX}{}", ranges.join(",")))
+}
+
+fn encode_name(name: &OsStr) -> String {
+    let escape = |byte: &u8| char::from_u32(u32::from(*byte) + if byte.is_ascii() { 0 } else { ESCAPE_OFFSET });
+    match name.to_str() {
+        Some(text) if decode_name(text) == name => text.to_owned(),
+        _ => name.as_bytes().iter().filter_map(escape).collect(),
+    }
+}
+
+fn decode_name(text: &str) -> OsString {
+    let unescape = |character: char| match u32::from(character) {
+        code @ 0..128 => Some(code as u8),
+        code => u8::try_from(code.checked_sub(ESCAPE_OFFSET)?).ok().filter(|byte| !byte.is_ascii()),
+    };
+    text.chars().map(unescape).collect::<Option<Vec<u8>>>().map_or_else(|| text.into(), OsString::from_vec)
 }

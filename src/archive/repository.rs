@@ -22,7 +22,7 @@ use crate::retention::Expiry;
 use crate::volume::{HOST, VOLUMES, VolumeKey, VolumeRepository, tree_id};
 use shoal_model::CollectTree as _;
 
-/// The chunk size in a volume's stored configuration. Each backup chooses its own: see `volume::chunk_options`.
+/// The chunk size in a volume's stored configuration. Each backup chooses its own: see `volume::chunk_bytes`.
 const VOLUME_CHUNK_SIZE: &str = "256 KiB";
 /// Objects shift when one is added, so their chunks are defined by content.
 const OBJECT_CHUNK_SIZE: &str = "64 KiB";

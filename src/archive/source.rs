@@ -1,24 +1,32 @@
-//! Walks a volume for rustic's archiver. It follows no symbolic link, even while a container changes the volume.
+//! Stores the files of a volume. It follows no symbolic link, even while a container changes the volume.
 
-use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::num::NonZeroUsize;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 
 use jiff::{SignedDuration, Timestamp};
-use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK, O_PATH};
-use parking_lot::Mutex;
-use rustic_core::repofile::Node;
-use rustic_core::{ReadSource, ReadSourceEntry, RusticResult};
+use nix::unistd::{Whence, lseek};
+use rustic_core::repofile::{BlobType, Node};
+use rustic_core::{DataId, TreeId};
 
-use crate::error::failed;
-use crate::metadata::{MAX_DEPTH, ROOT_NAME, describe, path_in};
+use crate::metadata::{ROOT_NAME, describe, encode_reserved};
+use crate::packs::PackWriter;
+use crate::trees::{TreeReader, TreeWriter};
+use shoal_fault::fault;
+use shoal_transfer::{OmittedFiles, OpenEntry, Stamp, WalkedEntry, reserved_ranges, walk};
 
+/// The unit in which files are read, and the least work for a thread. It is a multiple of each chunk size.
+const READ_BYTES: usize = 256 << 10;
+/// More threads would take the CPUs from the pods. Each may hold a full pack.
+const MAX_THREADS: usize = 4;
+/// The recorded `ctime` of a file that the next backup must read. To an older release, a missing one equals any other.
+const NO_CHANGE_TIME: Timestamp = Timestamp::UNIX_EPOCH;
 /// A write through `mmap` changes a file's times only if the page was clean, and Linux writes dirty pages back after
 /// about 30 s. A file that was modified this recently may therefore change unnoticed, and is read again next time.
 const UNSETTLED: SignedDuration = SignedDuration::from_mins(2);
@@ -31,7 +39,8 @@ pub type ByteMeter = Arc<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
 pub struct VolumeCapture {
     /// A directory or an image file.
     pub path: PathBuf,
-    /// Whether `path` is a temporary copy. Its change times say nothing, so every file is read.
+    /// Whether `path` is a temporary copy. Its change times say nothing, so every file is read that was not
+    /// stored ahead.
     pub is_copy: bool,
     /// A time no later than the first read of the volume.
     pub began: shoal_model::Timestamp,
@@ -40,223 +49,240 @@ pub struct VolumeCapture {
     pub meter: ByteMeter,
 }
 
-/// A [`VolumeCapture`] as rustic reads it.
-pub(crate) struct VolumeSource(pub Arc<WalkShared>);
+/// The state of one backup of one volume.
+pub(crate) struct VolumeSource {
+    pub packs: PackWriter,
+    /// The files that [`Self::store_ahead`] has stored.
+    pub ahead: BTreeMap<Stamp, StoredFile>,
+    previous: Option<TreeId>,
+    chunk_bytes: usize,
+    threads: usize,
+}
 
-/// The state that the walk shares with the threads that read files.
-pub(crate) struct WalkShared {
-    capture: VolumeCapture,
-    /// The first error. rustic only logs errors, so the caller must check it.
-    pub error: Mutex<Option<io::Error>>,
-    pub entries: AtomicU64,
+#[derive(Clone)]
+pub(crate) struct StoredFile {
+    chunks: Vec<DataId>,
+    reserved: Option<String>,
+    allocated_bytes: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct VolumeSizes {
+    pub size_bytes: u64,
     /// The space that a restore needs.
-    pub disk_bytes: AtomicU64,
-}
-
-pub(crate) struct VolumeWalk {
-    shared: Arc<WalkShared>,
-    is_started: bool,
+    pub disk_bytes: u64,
     excess_bytes: u64,
-    levels: Vec<WalkLevel>,
-    /// Numbers the files that have several names. Unlike inodes, the numbers are the same in a copy.
-    links: BTreeMap<(u64, u64), u64>,
+    linked: BTreeSet<u64>,
 }
 
-struct WalkLevel {
-    directory: Arc<File>,
-    path: PathBuf,
-    names: std::vec::IntoIter<OsString>,
-}
-
-/// A file that is opened at the first read, because unchanged files are not read.
-pub(crate) struct LazyFile {
-    shared: Arc<WalkShared>,
-    /// Keeps `real_path` valid.
-    _directory: Option<Arc<File>>,
-    real_path: PathBuf,
-    shown_path: PathBuf,
-    remaining: u64,
-    file: Option<File>,
+/// The trees of the directories on the current path.
+struct OpenTrees {
+    current: TreeWriter,
+    /// Each directory, and the tree that it will be added to.
+    outer: Vec<(Node, TreeWriter)>,
 }
 
 impl VolumeSource {
-    pub(crate) fn new(capture: VolumeCapture) -> Self {
-        Self(Arc::new(WalkShared { capture, error: Mutex::default(), entries: 0.into(), disk_bytes: 0.into() }))
-    }
-}
-
-impl ReadSource for VolumeSource {
-    type Open = LazyFile;
-    type Iter = VolumeWalk;
-
-    fn size(&self) -> RusticResult<Option<u64>> {
-        Ok(None)
+    pub(crate) fn new(packs: PackWriter, previous: Option<TreeId>, chunk_bytes: usize) -> Self {
+        let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_THREADS);
+        Self { packs, ahead: BTreeMap::new(), previous, chunk_bytes, threads }
     }
 
-    fn entries(&self) -> VolumeWalk {
-        VolumeWalk {
-            shared: self.0.clone(),
-            is_started: false,
-            excess_bytes: 0,
-            levels: Vec::new(),
-            links: BTreeMap::new(),
-        }
-    }
-}
-
-impl WalkShared {
-    fn record(&self, path: &Path, error: &io::Error) {
-        self.error.lock().get_or_insert_with(|| failed(format_args!("read {}", path.display()), error));
-    }
-}
-
-impl Iterator for VolumeWalk {
-    type Item = RusticResult<ReadSourceEntry<LazyFile>>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.shared.error.lock().is_some() {
-            return None;
-        }
-        let (directory, real_path, path) = self.next_name()?;
-        let entry =
-            self.visit(directory, real_path, &path).inspect_err(|error| self.shared.record(&path, error)).ok()?;
-        self.shared.entries.fetch_add(1, Ordering::Relaxed);
-        Some(Ok(entry))
-    }
-}
-
-impl VolumeWalk {
-    /// The next entry's directory, its path on this host and its path in the snapshot.
-    fn next_name(&mut self) -> Option<(Option<Arc<File>>, PathBuf, PathBuf)> {
-        if !std::mem::replace(&mut self.is_started, true) {
-            return Some((None, self.shared.capture.path.clone(), Path::new("/").join(ROOT_NAME)));
-        }
-        loop {
-            let level = self.levels.last_mut()?;
-            if let Some(name) = level.names.next() {
-                return Some((Some(level.directory.clone()), path_in(&level.directory, &name), level.path.join(name)));
+    /// Stores the files of a live volume that are not being written. Each is valid for as long as it keeps its stamp.
+    pub(crate) fn store_ahead(&mut self, capture: &VolumeCapture) -> io::Result<()> {
+        let mut ahead = BTreeMap::new();
+        let mut sizes = VolumeSizes::default();
+        self.visit_all(capture, &mut |found, previous| {
+            let metadata = &found.entry.metadata;
+            // A freeze itself writes to an image.
+            if !metadata.is_file() || metadata.size() == 0 || found.depth == 0 {
+                return Ok(());
             }
-            self.levels.pop();
-        }
-    }
-
-    fn visit(
-        &mut self,
-        directory: Option<Arc<File>>,
-        real_path: PathBuf,
-        path: &Path,
-    ) -> io::Result<ReadSourceEntry<LazyFile>> {
-        (self.shared.capture.meter)(0)?;
-        let status = fs::symlink_metadata(&real_path)?;
-        let mut node = describe(&real_path, path.file_name().unwrap_or(OsStr::new(ROOT_NAME)), &status)?;
-        let is_first_name = status.is_dir() || self.number_link(&mut node, &status);
-        // An image is restored without holes.
-        let allocated = if directory.is_none() { status.len() } else { status.blocks() * 512 };
-        self.count(node.meta.size, if is_first_name { allocated } else { 0 })?;
-        if status.is_dir() {
-            self.enter(&real_path, path)?;
-        }
-        let open = status.is_file().then(|| {
-            node.meta.ctime = Some(self.change_time(&node, &status));
-            LazyFile {
-                shared: self.shared.clone(),
-                _directory: directory,
-                real_path,
-                shown_path: path.to_owned(),
-                remaining: status.len(),
-                file: None,
+            sizes.count(found, metadata.blocks() * 512, capture)?;
+            // A file that shrinks meanwhile cannot be read. The copy will have it.
+            if let Some(stamp) = found.entry.reliable_stamp()?
+                && let Ok(file) = self.store_file(found.entry, previous, &capture.meter)
+            {
+                ahead.insert(stamp, file);
             }
-        });
-        Ok(ReadSourceEntry { path: path.to_owned(), node, open })
+            self.packs.check()
+        })?;
+        self.ahead = ahead;
+        Ok(())
     }
 
+    /// Stores the volume, and returns the root tree of its snapshot.
+    pub(crate) fn store(&self, capture: &VolumeCapture, omitted: &OmittedFiles) -> io::Result<(TreeId, VolumeSizes)> {
+        let mut trees = OpenTrees { current: TreeWriter::new(), outer: Vec::new() };
+        let mut sizes = VolumeSizes::default();
+        self.visit_all(capture, &mut |found, previous| {
+            trees.close_to(found.depth, &self.packs)?;
+            let metadata = &found.entry.metadata;
+            let mut node = describe(&found.location, name_of(found), metadata)?;
+            if let Some(stamp) = omitted.get(found.path) {
+                let file = self.ahead.get(stamp).ok_or_else(|| io::Error::other("its data was not stored"))?;
+                sizes.count(found, file.allocated_bytes, capture)?;
+                file.clone().record(&mut node, Some(*stamp));
+                return trees.current.add(&node);
+            }
+            sizes.count(found, metadata.blocks() * 512, capture)?;
+            if metadata.is_dir() {
+                trees.outer.push((node, std::mem::replace(&mut trees.current, TreeWriter::new())));
+                return Ok(());
+            }
+            if metadata.nlink() > 1 {
+                // The inodes of a copy must not be confused with those of the omitted files' originals.
+                (node.meta.device_id, node.meta.inode) = (u64::from(capture.is_copy), metadata.ino());
+            }
+            if metadata.is_file() {
+                let is_settled = node.meta.mtime.is_some_and(|at| capture.began.jiff().duration_since(at) > UNSETTLED);
+                let stamp = (is_settled && !capture.is_copy).then(|| found.entry.stamp());
+                self.store_file(found.entry, stamp.and(previous), &capture.meter)?.record(&mut node, stamp);
+            }
+            trees.current.add(&node)
+        })?;
+        trees.close_to(0, &self.packs)?;
+        Ok((trees.current.finish(&self.packs)?, sizes))
+    }
+
+    /// Visits each entry together with the previous backup's entry of the same path.
+    fn visit_all(
+        &self,
+        capture: &VolumeCapture,
+        visit: &mut dyn FnMut(&WalkedEntry<'_>, Option<Node>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut levels = vec![TreeReader::open(&self.packs, self.previous.filter(|_| !capture.is_copy))];
+        walk(&capture.path, &mut |found| {
+            (capture.meter)(0)?;
+            levels.truncate(found.depth + 1);
+            let previous = levels.last_mut().and_then(|level| level.as_mut()?.find(name_of(found)));
+            if found.entry.metadata.is_dir() {
+                levels.push(TreeReader::open(&self.packs, previous.as_ref().and_then(|node| node.subtree)));
+            }
+            visit(found, previous).map(|()| true)
+        })
+        .map(drop)
+    }
+
+    fn store_file(&self, entry: &OpenEntry, previous: Option<Node>, meter: &ByteMeter) -> io::Result<StoredFile> {
+        let (size, allocated_bytes) = (entry.metadata.size(), entry.metadata.blocks() * 512);
+        if let Some(Node { content: Some(chunks), meta, .. }) =
+            previous.filter(|node| is_unchanged(node, entry.stamp()))
+            && chunks.iter().all(|id| self.packs.has(BlobType::Data, id))
+        {
+            return Ok(StoredFile { chunks, reserved: meta.group, allocated_bytes });
+        }
+        let file = entry.open_after_lease()?;
+        // On ext4 this waits for a write that has set the times and is still in progress.
+        let _ = lseek(&file, 0, Whence::SeekData);
+        let mut chunks = vec![DataId::default(); (size as usize).div_ceil(self.chunk_bytes)];
+        let share = chunks.len().div_ceil(self.threads).max(READ_BYTES / self.chunk_bytes);
+        let store = |(nth, ids): (usize, &mut [DataId])| {
+            self.store_chunks(&file, (nth * share * self.chunk_bytes) as u64, size, ids, meter)
+        };
+        let mut parts = chunks.chunks_mut(share).enumerate();
+        let first = parts.next();
+        let data_bytes = thread::scope(|scope| -> io::Result<u64> {
+            let mut threads = Vec::new();
+            for part in parts {
+                threads
+                    .push(thread::Builder::new().name("backup-read".into()).spawn_scoped(scope, move || store(part))?);
+            }
+            let mut data_bytes = first.map_or(Ok(0), store)?;
+            for thread in threads {
+                data_bytes += thread.join().map_err(|_| io::Error::other("a thread panicked"))??;
+            }
+            Ok(data_bytes)
+        })?;
+        Ok(StoredFile { chunks, reserved: encode_reserved(&reserved_ranges(&file, data_bytes)?), allocated_bytes })
+    }
+
+    /// Fills `ids` with the chunks from `offset` on. Returns the size of their pages that are not zero.
+    fn store_chunks(
+        &self,
+        file: &File,
+        mut offset: u64,
+        size: u64,
+        ids: &mut [DataId],
+        meter: &ByteMeter,
+    ) -> io::Result<u64> {
+        static ZEROS: [u8; 4096] = [0; 4096];
+        let mut buffer = vec![0_u8; READ_BYTES.min(size as usize)];
+        let mut data_bytes = 0;
+        for batch in ids.chunks_mut(READ_BYTES / self.chunk_bytes) {
+            buffer.truncate((batch.len() * self.chunk_bytes).min((size - offset) as usize));
+            file.read_exact_at(&mut buffer, offset)?;
+            offset += buffer.len() as u64;
+            meter(buffer.len() as u64)?;
+            data_bytes += buffer.chunks(ZEROS.len()).filter(|page| *page != ZEROS).count() * ZEROS.len();
+            for (id, chunk) in batch.iter_mut().zip(buffer.chunks(self.chunk_bytes)) {
+                *id = self.packs.add_chunk(chunk)?.into();
+            }
+        }
+        Ok(data_bytes as u64)
+    }
+}
+
+impl StoredFile {
+    /// The next backup skips the file only if it still has `stamp`.
+    fn record(self, node: &mut Node, stamp: Option<Stamp>) {
+        node.content = Some(self.chunks);
+        node.meta.group = self.reserved;
+        node.meta.ctime = Some(stamp.and_then(|stamp| time_of(stamp.changed)).unwrap_or(NO_CHANGE_TIME));
+        if let Some(stamp) = stamp {
+            node.meta.inode = stamp.inode;
+        }
+    }
+}
+
+impl VolumeSizes {
     /// Without the limit, a container could occupy the node for days with one huge sparse file.
-    fn count(&mut self, length: u64, allocated: u64) -> io::Result<()> {
-        self.shared.disk_bytes.fetch_add(allocated, Ordering::Relaxed);
+    fn count(&mut self, found: &WalkedEntry<'_>, mut allocated: u64, capture: &VolumeCapture) -> io::Result<()> {
+        let metadata = &found.entry.metadata;
+        let length = if metadata.is_file() { metadata.size() } else { 0 };
+        if found.depth == 0 {
+            // An image is restored without holes.
+            allocated = metadata.size();
+        } else if !metadata.is_dir() && metadata.nlink() > 1 && !self.linked.insert(metadata.ino()) {
+            allocated = 0;
+        }
+        self.size_bytes = self.size_bytes.saturating_add(length);
+        self.disk_bytes += allocated;
         self.excess_bytes = self.excess_bytes.saturating_add(length.saturating_sub(allocated));
-        if self.excess_bytes > self.shared.capture.max_excess_bytes {
-            let limit = self.shared.capture.max_excess_bytes >> 30;
+        if self.excess_bytes > capture.max_excess_bytes {
+            let limit = capture.max_excess_bytes >> 30;
             return Err(io::Error::other(format!("the volume has more than {limit} GiB of holes and hard links")));
         }
         Ok(())
     }
+}
 
-    /// Returns whether this is the file's first name.
-    fn number_link(&mut self, node: &mut Node, status: &fs::Metadata) -> bool {
-        node.meta.links = status.nlink();
-        if status.nlink() < 2 {
-            return true;
+impl OpenTrees {
+    /// Stores the directories that an entry at `depth` is not in.
+    fn close_to(&mut self, depth: usize, packs: &PackWriter) -> io::Result<()> {
+        for (mut directory, outer) in self.outer.drain(depth..).rev() {
+            directory.subtree = Some(std::mem::replace(&mut self.current, outer).finish(packs)?);
+            self.current.add(&directory)?;
         }
-        let next = self.links.len() as u64 + 1;
-        node.meta.inode = *self.links.entry((status.dev(), status.ino())).or_insert(next);
-        node.meta.inode == next
-    }
-
-    /// The next backup skips a file only if its size, its `mtime` and this time are unchanged.
-    fn change_time(&self, node: &Node, status: &fs::Metadata) -> Timestamp {
-        let capture = &self.shared.capture;
-        let began = capture.began.jiff();
-        let ctime = Timestamp::new(status.ctime(), status.ctime_nsec() as i32).unwrap_or(began);
-        match node.meta.mtime {
-            Some(mtime) if began.duration_since(mtime) > UNSETTLED => {
-                if capture.is_copy {
-                    mtime
-                } else {
-                    ctime
-                }
-            }
-            // No later backup computes this value.
-            _ => Timestamp::now(),
-        }
-    }
-
-    fn enter(&mut self, real_path: &Path, path: &Path) -> io::Result<()> {
-        if self.levels.len() >= MAX_DEPTH {
-            return Err(io::Error::other(format!("directories are nested more than {MAX_DEPTH} deep")));
-        }
-        let directory = OpenOptions::new().read(true).custom_flags(O_DIRECTORY | O_NOFOLLOW).open(real_path)?;
-        let entries = fs::read_dir(path_in(&directory, OsStr::new(".")))?;
-        let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
-        names.sort();
-        self.levels.push(WalkLevel { directory: Arc::new(directory), path: path.to_owned(), names: names.into_iter() });
         Ok(())
     }
 }
 
-impl Read for LazyFile {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.read_checked(buffer).inspect_err(|error| {
-            if error.kind() != io::ErrorKind::Interrupted {
-                self.shared.record(&self.shown_path, error);
-            }
-        })
-    }
+/// Renaming a directory changes no time of its files, so only the inode shows that a path has another file now.
+#[fault("backup-ignores-inode", previous.meta.inode == stamp.inode => true)]
+fn is_unchanged(previous: &Node, stamp: Stamp) -> bool {
+    let is_same_file = previous.meta.inode == stamp.inode;
+    is_same_file
+        && previous.meta.size == stamp.size
+        && previous.meta.mtime == time_of(stamp.modified)
+        && previous.meta.ctime == time_of(stamp.changed)
+        && previous.meta.ctime != Some(NO_CHANGE_TIME)
 }
 
-impl LazyFile {
-    fn read_checked(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.remaining == 0 || buffer.is_empty() {
-            return Ok(0);
-        }
-        let file = match &mut self.file {
-            Some(file) => file,
-            unopened => unopened.insert(open_regular(&self.real_path)?),
-        };
-        let count = file.take(self.remaining).read(buffer)?;
-        if count == 0 {
-            return Err(io::Error::other("the file was truncated while it was read"));
-        }
-        self.remaining -= count as u64;
-        (self.shared.capture.meter)(count as u64)?;
-        Ok(count)
-    }
+fn time_of((seconds, nanoseconds): (i64, i64)) -> Option<Timestamp> {
+    Timestamp::new(seconds, nanoseconds as i32).ok()
 }
 
-/// Opens a regular file. Its type is checked through `O_PATH` first, because opening a device can have effects.
-fn open_regular(path: &Path) -> io::Result<File> {
-    let handle = OpenOptions::new().read(true).custom_flags(O_PATH | O_NOFOLLOW).open(path)?;
-    if !handle.metadata()?.is_file() {
-        return Err(io::Error::other("the file was replaced while it was read"));
-    }
-    OpenOptions::new().read(true).custom_flags(O_NONBLOCK).open(format!("/proc/self/fd/{}", handle.as_raw_fd()))
+fn name_of<'a>(found: &'a WalkedEntry<'_>) -> &'a OsStr {
+    found.location.file_name().filter(|_| found.depth > 0).unwrap_or(OsStr::new(ROOT_NAME))
 }

@@ -1,5 +1,6 @@
 //! Backups and restores through real jobs, with faults. `peers` has the tests against restic and SeaweedFS.
 
+mod exactness;
 mod peers;
 mod resume;
 mod rig;
@@ -21,7 +22,7 @@ use crate::error::Error;
 use crate::manifest::BackupManifest;
 use crate::repository::BackupRepository;
 use crate::retention::{expired_forgetting, expired_overall};
-use crate::volume::{VolumeRepository, chunk_options, new_snapshot};
+use crate::volume::{VolumeRepository, chunk_bytes, new_snapshot};
 
 fn filling() -> (Rig, Arc<FillingStore>) {
     let mut kept = None;
@@ -101,17 +102,22 @@ fn scattered_pages_store_at_most_three_times_their_size_and_are_restored() {
 
 #[test]
 fn chunks_grow_with_the_volume() {
-    for (gibibytes, kibibytes) in [(0, 16), (8, 16), (9, 64), (32, 64), (33, 256), (usize::MAX, 256)] {
-        let options = chunk_options(std::iter::repeat_n(1 << 30, gibibytes));
-        assert_eq!(options.set_chunk_size.unwrap().as_u64(), kibibytes << 10, "{gibibytes} GiB");
+    for (gibibytes, kibibytes) in [(0, 16), (8, 16), (9, 64), (32, 64), (33, 256), (u64::MAX, 256)] {
+        assert_eq!(chunk_bytes(gibibytes << 30), kibibytes << 10, "{gibibytes} GiB");
     }
 }
 
 #[test]
 fn failed_volume_makes_the_backup_partial() {
     let rig = Rig::new();
-    fs::create_dir_all(rig.path("deep").join("d/".repeat(300))).unwrap();
+    fs::create_dir(rig.path("deep")).unwrap();
+    for _ in 0..=shoal_transfer::MAX_DEPTH {
+        fs::create_dir(rig.path("outer")).unwrap();
+        fs::rename(rig.path("deep"), rig.path("outer/d")).unwrap();
+        fs::rename(rig.path("outer"), rig.path("deep")).unwrap();
+    }
     let backup = rig.back_up(&["deep", "unreachable", "deleted"]).unwrap();
+    shoal_world::directory::remove(&rig.path("deep")).unwrap();
     let mut reasons: Vec<_> = backup.missing.iter().map(|volume| &volume.reason).collect();
     reasons.sort();
     assert!(reasons[0].contains("nested") && reasons[1] == "node unreachable: no route", "{reasons:?}");

@@ -1,22 +1,23 @@
 //! The restic repository of one volume. The volume's node saves and restores through it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ring::hmac;
 use rustic_core::repofile::{MasterKey, SnapshotFile};
-use rustic_core::{BackupOptions, ConfigOptions, Credentials, OpenStatus, ReadSource as _, Repository, TreeId};
+use rustic_core::{Credentials, OpenStatus, Repository, TreeId};
 use serde::{Deserialize, Serialize};
 
 use crate::backend::ResticBackend;
-use crate::error::Error;
+use crate::error::{Error, failed};
 use crate::extract::extract;
 use crate::files::FileStore;
 use crate::manifest::SavedContent;
 use crate::metadata::ROOT_NAME;
+use crate::packs::PackWriter;
 use crate::source::{ByteMeter, VolumeCapture, VolumeSource};
+use shoal_transfer::{OmittedFiles, Stamp, walk};
 
 /// The directory that holds the volumes' repositories.
 pub(crate) const VOLUMES: &str = "volumes";
@@ -25,7 +26,7 @@ pub(crate) const HOST: &str = "shoal";
 /// Volumes hold mostly databases and disk images, which change in place, so their chunks have a fixed size. With the
 /// smallest size, a changed database page of 8 KiB costs twice its size. A change of the size stores all data again.
 const CHUNK_SIZES: [u64; 3] = [16 << 10, 64 << 10, 256 << 10];
-/// A backup needs about 200 bytes of memory for each chunk. Only the largest chunk size may exceed this count.
+/// Backups and restores hold the ID of each chunk in memory. Only the largest chunk size may exceed this count.
 const MAX_CHUNKS: u64 = 512 << 10;
 
 /// The master key of one volume's repository. It opens no other data.
@@ -36,7 +37,11 @@ pub struct VolumeKey(Bytes);
 pub struct VolumeRepository {
     pub(crate) backend: Arc<ResticBackend>,
     pub(crate) credentials: Credentials,
+    key: [u8; 64],
 }
+
+/// A backup of one volume that has no snapshot yet. All methods block.
+pub struct StartedSave(VolumeSource);
 
 /// A snapshot whose data is stored, but which is not part of the repository before [`PendingSnapshot::commit`].
 pub struct PendingSnapshot {
@@ -67,40 +72,38 @@ impl VolumeRepository {
         if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
             return Err(Error::Invalid(format!("{name:?} is not a valid volume name")));
         }
-        let key = key.master_key().ok_or_else(|| Error::Invalid("the volume's key is malformed".into()))?;
+        let (Some(master), Some(key)) = (key.master_key(), key.0.first_chunk::<64>().copied()) else {
+            return Err(Error::Invalid("the volume's key is malformed".into()));
+        };
         let backend = ResticBackend::new(store, format!("{VOLUMES}/{name}"));
-        Ok(Self { backend, credentials: Credentials::Masterkey(key) })
+        Ok(Self { backend, credentials: Credentials::Masterkey(master), key })
     }
 
     /// Stores the chunks of `capture` that the repository lacks, for the backup `backup_id`.
     pub fn save(&self, backup_id: &str, capture: VolumeCapture) -> Result<PendingSnapshot, Error> {
-        let mut repository = self.open()?;
-        // The walk that stores the files reports any error.
-        let sizes = VolumeSource::new(capture.clone()).entries().flatten().map(|entry| entry.node.meta.size);
-        repository.apply_config(&chunk_options(sizes))?;
-        let repository = repository.to_indexed_ids()?;
-        let mut options = BackupOptions::default().no_scan(true);
-        options.parent_opts.force = capture.is_copy;
-        let source = VolumeSource::new(capture);
-        let paths = [PathBuf::from(format!("/{ROOT_NAME}"))];
-        let snapshot = repository.archive(&options, &source, new_snapshot(backup_id), &paths);
-        if let Some(error) = source.0.error.lock().take() {
-            return Err(error.into());
-        }
-        let snapshot = snapshot?;
-        let summary = snapshot.summary.unwrap_or_default();
-        // The root of the snapshot is one more directory.
-        if summary.total_files_processed + summary.total_dirs_processed != source.0.entries.load(Ordering::Relaxed) + 1
-        {
-            return Err(Error::Damaged("some files of the volume were not stored".into()));
-        }
-        let content = SavedContent {
-            tree: snapshot.tree.to_hex().to_string(),
-            size_bytes: summary.total_bytes_processed,
-            disk_bytes: source.0.disk_bytes.load(Ordering::Relaxed),
-            added_bytes: summary.data_added_packed,
-        };
-        Ok(PendingSnapshot { backend: self.backend.clone(), content })
+        self.start(&capture)?.finish(backup_id, &capture, &OmittedFiles::new())
+    }
+
+    /// Stores those files of a volume in use that are not being written, so that a consistent copy can omit them.
+    pub fn save_ahead(&self, live: &VolumeCapture) -> Result<StartedSave, Error> {
+        let mut started = self.start(live)?;
+        started.0.store_ahead(live).map_err(|error| failed("save the files", &error))?;
+        Ok(started)
+    }
+
+    fn start(&self, capture: &VolumeCapture) -> Result<StartedSave, Error> {
+        // If a snapshot cannot be read, all files are read instead.
+        let snapshots = self.open()?.get_all_snapshots().unwrap_or_default();
+        let previous = snapshots.iter().filter(|one| one.hostname == HOST).max_by_key(|one| one.time.timestamp());
+        let mut total_bytes = 0_u64;
+        let measured = walk(&capture.path, &mut |found| {
+            let metadata = &found.entry.metadata;
+            total_bytes = total_bytes.saturating_add(if metadata.is_file() { metadata.len() } else { 0 });
+            (capture.meter)(0).map(|()| true)
+        });
+        measured.map_err(|error| failed("list the files", &error))?;
+        let packs = PackWriter::open(self.backend.clone(), &self.key)?;
+        Ok(StartedSave(VolumeSource::new(packs, previous.map(|one| one.tree), chunk_bytes(total_bytes) as usize)))
     }
 
     /// Writes a snapshot into the empty directory `destination`, or creates the image file `destination`. The caller
@@ -117,6 +120,34 @@ impl VolumeRepository {
     }
 }
 
+impl StartedSave {
+    /// The stamps of the files that are stored.
+    pub fn stamps(&self) -> impl Iterator<Item = Stamp> {
+        self.0.ahead.keys().copied()
+    }
+
+    /// Stores `capture`, whose `omitted` files have the data that was stored ahead.
+    pub fn finish(
+        self,
+        backup_id: &str,
+        capture: &VolumeCapture,
+        omitted: &OmittedFiles,
+    ) -> Result<PendingSnapshot, Error> {
+        let (tree, sizes) = self.0.store(capture, omitted).map_err(|error| failed("save the files", &error))?;
+        let mut snapshot = SnapshotFile { tree, ..new_snapshot(backup_id) };
+        snapshot.paths.add(format!("/{ROOT_NAME}"));
+        let backend = self.0.packs.backend.clone();
+        let content = SavedContent {
+            tree: tree.to_hex().to_string(),
+            size_bytes: sizes.size_bytes,
+            disk_bytes: sizes.disk_bytes,
+            added_bytes: self.0.packs.finish(&serde_json::to_vec(&snapshot).map_err(std::io::Error::from)?)?,
+            data: None,
+        };
+        Ok(PendingSnapshot { backend, content })
+    }
+}
+
 impl PendingSnapshot {
     /// Adds the snapshot to the repository.
     pub fn commit(self) -> Result<SavedContent, Error> {
@@ -125,22 +156,10 @@ impl PendingSnapshot {
     }
 }
 
-/// The options for a volume whose files have these sizes.
-pub(crate) fn chunk_options(file_sizes: impl Iterator<Item = u64>) -> ConfigOptions {
-    let [small, medium, large] = CHUNK_SIZES;
-    let (mut chunk_bytes, mut total) = (small, 0_u64);
-    for size in file_sizes {
-        total = total.saturating_add(size);
-        if total > medium * MAX_CHUNKS {
-            chunk_bytes = large;
-            break;
-        } else if total > small * MAX_CHUNKS {
-            chunk_bytes = medium;
-        }
-    }
-    let mut options = ConfigOptions::default();
-    options.set_chunk_size = format!("{chunk_bytes} B").parse().ok();
-    options
+/// The chunk size for a volume whose files have this size together.
+pub(crate) fn chunk_bytes(total_bytes: u64) -> u64 {
+    let [.., largest] = CHUNK_SIZES;
+    CHUNK_SIZES.into_iter().find(|size| total_bytes <= size * MAX_CHUNKS).unwrap_or(largest)
 }
 
 /// A snapshot that has the backup's ID as its tag.

@@ -1,5 +1,6 @@
 //! Saves a node's volumes to a repository.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -7,14 +8,14 @@ use super::{COPIES, JobResult, VolumeWorker, decode, repository, unless_cancelle
 use shoal_archive::{JobLink, JobVolume, PendingSnapshot, SavedContent, VolumeCapture, VolumeRepository};
 use shoal_model::Timestamp;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume};
-use shoal_transfer::{TreeDigest, quiet_stamp};
+use shoal_transfer::{OmittedFiles, Stamp, TreeDigest, quiet_stamp};
 use shoal_world::task::spawn_blocking;
 
 /// Holes and further names of a file take no space but must be read. A volume may have this many bytes of them, or
 /// [`EXCESS_FACTOR`] times its size.
 const MIN_EXCESS_BYTES: u64 = 256 << 30;
 const EXCESS_FACTOR: u64 = 4;
-/// A copy fails if a pod starts or stops during it.
+/// A copy fails if a pod starts, stops or takes a lease during it.
 const COPY_ATTEMPTS: usize = 3;
 
 /// A volume of a job that is saved.
@@ -32,6 +33,7 @@ impl VolumeWorker {
         link: &JobLink,
     ) -> JobResult<Vec<SavedContent>> {
         let mut sources = Vec::new();
+        let mut identities = Vec::new();
         let mut is_cached_above = false;
         for job_volume in volumes {
             let volume = decode(job_volume)?;
@@ -39,6 +41,7 @@ impl VolumeWorker {
             if !path.try_exists()? {
                 return Err(format!("{} does not exist", path.display()).into());
             }
+            identities.push(self.local.label(&path).await.ok().flatten().map(|label| label.data));
             // The image lacks recent writes until its file system or its loop device is flushed, as a copy does.
             is_cached_above |= LocalVolumes::is_image(&volume) && !self.local.users(&volume).await?.is_empty();
             sources.push(SavedSource { volume, path, repository: Arc::new(repository(job_volume, link)?) });
@@ -49,7 +52,8 @@ impl VolumeWorker {
             None => self.save_copies(backup_id, &sources, link).await?,
         };
         let commit = move || snapshots.into_iter().map(PendingSnapshot::commit).collect::<Result<Vec<_>, _>>();
-        Ok(spawn_blocking(commit).await??)
+        let contents = spawn_blocking(commit).await??;
+        Ok(contents.into_iter().zip(identities).map(|(content, data)| SavedContent { data, ..content }).collect())
     }
 
     /// Saves idle volumes without a copy. `None` if any of them is written to, which can also cause an error here.
@@ -69,6 +73,7 @@ impl VolumeWorker {
         (stamps(sources).await? == before).then_some(snapshots)
     }
 
+    /// Stores the files that are at rest from the live volumes, and the others from a consistent copy.
     async fn save_copies(
         &self,
         backup_id: &str,
@@ -80,19 +85,39 @@ impl VolumeWorker {
         let copy_of = |source: &SavedSource| area.join(source.path.file_name().unwrap_or_default());
         let copies: Vec<_> = sources.iter().map(|source| (source.volume.clone(), copy_of(source))).collect();
         let began = self.clock.now();
-        for remaining in (0..COPY_ATTEMPTS).rev() {
-            match unless_cancelled(link, self.local.copy_consistently(copies.clone())).await? {
-                Ok(_) => break,
-                Err(shoal_runtime::Error::Busy(_)) if remaining > 0 => {}
+        let mut started = Vec::new();
+        let mut stored = BTreeSet::new();
+        for source in sources {
+            let (repository, live) = (source.repository.clone(), source.capture(source.path.clone(), began, link));
+            let save = spawn_blocking(move || repository.save_ahead(&live)).await??;
+            stored.extend(save.stamps());
+            started.push(save);
+        }
+        let omitted = self.copy_for_backup(copies, Arc::new(stored), link).await?;
+        let mut snapshots = Vec::new();
+        for ((source, save), omitted) in sources.iter().zip(started).zip(omitted) {
+            let (backup_id, capture) = (backup_id.to_owned(), source.capture(copy_of(source), began, link));
+            snapshots.push(spawn_blocking(move || save.finish(&backup_id, &capture, &omitted)).await??);
+        }
+        Ok(snapshots)
+    }
+
+    async fn copy_for_backup(
+        &self,
+        copies: Vec<(NodeVolume, PathBuf)>,
+        mut stored: Arc<BTreeSet<Stamp>>,
+        link: &JobLink,
+    ) -> JobResult<Vec<OmittedFiles>> {
+        let mut attempts = 1;
+        loop {
+            match unless_cancelled(link, self.local.copy_omitting(copies.clone(), stored.clone())).await? {
+                Ok((_, omitted)) => return Ok(omitted),
+                Err(shoal_runtime::Error::Busy(_)) if attempts < COPY_ATTEMPTS => attempts += 1,
+                // An omitted file that is first written just before the freeze must be copied in full during it.
+                Err(_) if !stored.is_empty() => stored = Arc::default(),
                 Err(error) => return Err(format!("failed to copy the volume, which is in use: {error}").into()),
             }
         }
-        let mut snapshots = Vec::new();
-        for source in sources {
-            let capture = source.capture(copy_of(source), began, link);
-            snapshots.push(source.save(backup_id, capture).await?);
-        }
-        Ok(snapshots)
     }
 }
 
