@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -30,6 +31,13 @@ spec:
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 16Mi } } }
 "#;
+
+const SNAPSHOT: &str = "
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshot
+metadata: { name: safety }
+spec: { source: { persistentVolumeClaimName: data-db-0 } }
+";
 
 struct Repository {
     path: String,
@@ -92,6 +100,11 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     wait_for_starts(file(&c, "starts"), 2);
     assert_eq!(fs::read_to_string(file(&c, "table")).expect("the file"), "backed up");
     existing_data_is_replaced_only_on_request(&c, &repository, &file(&c, "table"));
+    c.shoal(&["backup", &path("objects"), "--plain"]);
+    restore_keeps_a_newer_snapshot(&c, &path("objects"));
+    restore_from_a_file_names_the_trash(&c, &path("objects"));
+    overwrite_without_trash_needs_consent(&c, &repository, &file(&c, "table"));
+    interrupted_restore_is_resumed(&c, &repository, &volume);
 
     // The objects of this backup still name the node b.
     assert_eq!(c.field(&format!("pv/{volume}"), ".spec.csi.volumeAttributes.node"), "c");
@@ -124,7 +137,38 @@ fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Reposi
     let replaced = copies(node, "trash").pop().expect("the replaced data");
     node.shoal(&["volume", "recover", "data-db-0", "--copy", &replaced]);
     assert_eq!(content(), "newer");
+}
 
+/// The backup in `file` has neither the snapshot nor its CRDs.
+fn restore_keeps_a_newer_snapshot(node: &Machine, file: &str) {
+    node.shoal(&["volume", "enable-snapshots"]);
+    node.apply(SNAPSHOT);
+    wait_until("the snapshot is ready", PATIENCE, || {
+        same(node.field("vs/safety", ".status.readyToUse").as_str(), "true")
+    });
+    for scope in ["-n=default", "--yes"] {
+        let report = node.shoal(&["restore", file, "-o=json", scope]);
+        assert!(report.contains("safety: the snapshot is not in the backup, and is kept"), "{report}");
+        assert_eq!(node.kubectl(&["get", "vs,vsc", "-o=name"]).lines().count(), 2);
+        assert_eq!(copies(node, "snapshot").len(), 1);
+    }
+    node.kubectl(&["delete", "vs", "safety"]);
+    wait_until("the snapshot's data is deleted with it", PATIENCE, || same(copies(node, "snapshot").len(), 0));
+}
+
+/// Deletes the claim, and gets its data back with the command in the restore's note.
+fn restore_from_a_file_names_the_trash(node: &Machine, file: &str) {
+    node.kubectl(&["delete", "pvc", "data-db-0"]);
+    wait_until("the volume is deleted", PATIENCE, || same(node.kubectl(&["get", "pv", "-o=name"]).trim(), ""));
+    let newest = copies(node, "trash").into_iter().max().expect("the deleted data");
+    let command = ["volume", "recover", "data-db-0", "-n", "default", "--copy", &newest];
+    let report = node.shoal(&["restore", file, "-n=default", "-o=json"]);
+    assert!(report.contains(&command.join(" ")), "{report}");
+    node.shoal(&command);
+}
+
+fn overwrite_without_trash_needs_consent(node: &Machine, repository: &Repository, table: &Path) {
+    let content = || fs::read_to_string(table).expect("the file");
     node.shoal(&["config", "set", "undo.max_volume_bytes=0"]);
     let overwrite = |flag: &str| repository.run(node, &["restore"], &["--overwrite-volumes", "-n=default", flag]);
     wait_until("the trash has no room", PATIENCE, || same(overwrite("--dry-run")?.contains("has no room"), true));
@@ -133,6 +177,24 @@ fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Reposi
     assert_eq!(content(), "newer");
     overwrite("--accept-data-loss").expect("an overwrite");
     assert_eq!(content(), "backed up");
+}
+
+fn interrupted_restore_is_resumed(node: &Machine, repository: &Repository, volume: &str) {
+    stop_database(node);
+    let restore = || repository.run(node, &["restore"], &["--overwrite-volumes", "--accept-data-loss", "-n=default"]);
+    // A file in place of the packs' directory makes each read of a pack an I/O error.
+    let packs = Path::new(&repository.path).join("volumes").join(volume).join("data");
+    fs::rename(&packs, packs.with_extension("hidden")).expect("the packs");
+    fs::write(&packs, "").expect("a file");
+    restore().expect_err("the repository fails");
+    // While the directory is open, no other can get its inode.
+    let staged = fs::File::open(node.data.join("volumes/.staging").join(volume)).expect("the partial data");
+    fs::remove_file(&packs).expect("the file");
+    fs::rename(packs.with_extension("hidden"), &packs).expect("the packs");
+    restore().expect("a resumed restore");
+    let live = node.data.join("volumes").join(volume);
+    assert_eq!(live.metadata().expect("the volume").ino(), staged.metadata().expect("the directory").ino());
+    assert_eq!(fs::read_to_string(live.join("table")).expect("the file"), "backed up");
 }
 
 fn stop_database(node: &Machine) {

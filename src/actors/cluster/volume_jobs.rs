@@ -61,9 +61,6 @@ pub fn export(mesh: &Mesh, local: Option<Arc<LocalVolumes>>, clock: Arc<dyn Cloc
             worker.remove(&worker.local.area_path(COPIES)).await;
         });
     }
-    if let Some(worker) = &worker {
-        spawn_bounded(restore::expire_unfinished(Arc::downgrade(worker)));
-    }
     let jobs = VolumeJobs { worker };
     mesh.exports().serve_streams(ACTOR, JOB_VERSION..=JOB_VERSION, SENDERS, Arc::new(jobs.clone()));
     jobs

@@ -77,7 +77,14 @@ async fn sweep_trash(
         }
         let now = registry.world().clock.now();
         let own = Arc::clone(&volumes);
-        let sweep = move || own.release_trash_for(0).and(if is_due { own.trash().expire(now) } else { Ok(()) });
+        let sweep = move || {
+            let released = own.release_trash_for(0);
+            if is_due {
+                own.expire_unfinished(now);
+                own.trash().expire(now)?;
+            }
+            released
+        };
         spawn_blocking(sweep).await??;
     }
 }

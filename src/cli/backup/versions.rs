@@ -1,6 +1,6 @@
 //! Chooses the backup that a restore uses, and the volumes that it takes from other backups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -66,8 +66,14 @@ impl ChosenBackup {
             if is_taken {
                 manifest.volumes.retain(|own| own.name != *name);
                 manifest.volumes.push(volume.clone());
+                manifest.groups.extend(backup.groups.iter().filter(|group| group.contains(name)).cloned());
                 taken.entry(&backup.id).or_default().push(volume);
             }
+        }
+        for claims in mixed_groups(&listing.backups, &manifest) {
+            let note =
+                format!("the volumes of {claims} share a pod, but their selected versions are of different times");
+            notes.insert(0, note);
         }
         for (backup, volumes) in taken {
             objects = merge(&objects, &repository.objects(&listing, backup)?, &volumes)?;
@@ -92,7 +98,6 @@ fn choose_base<'a>(flags: &RestoreFlags, backups: &'a [BackupManifest]) -> Resul
 fn elsewhere<'a>(backups: &'a [BackupManifest], base: &BackupManifest, saved: &VolumeInventory) -> Vec<Version<'a>> {
     let mut by_claim: BTreeMap<&str, Version<'a>> = BTreeMap::new();
     for (backup, volume) in newest_versions(backups, &base.cluster).into_values() {
-        let is_held = |own: &SavedVolume| own.name == volume.name && own.content.tree == volume.content.tree;
         // An earlier claim of the same name must not displace the backup's.
         let local = saved.local.values().map(|(own, _)| (&own.name, &own.claim));
         let mut bound = local.chain(base.skipped.iter().map(|own| (&own.name, &own.claim)));
@@ -100,7 +105,7 @@ fn elsewhere<'a>(backups: &'a [BackupManifest], base: &BackupManifest, saved: &V
         let is_superseded = !is_listed
             && volume.time <= base.time
             && bound.any(|(name, claim)| *name != volume.name && !claim.is_empty() && *claim == volume.claim);
-        if !is_superseded && !base.volumes.iter().any(is_held) {
+        if !is_superseded && !has_version(base, volume) {
             let key = if is_listed || volume.claim.is_empty() { &volume.name } else { &volume.claim };
             let newest = by_claim.entry(key).or_insert((backup, volume));
             if volume.time > newest.1.time {
@@ -109,6 +114,22 @@ fn elsewhere<'a>(backups: &'a [BackupManifest], base: &BackupManifest, saved: &V
         }
     }
     by_claim.into_values().collect()
+}
+
+/// The claims of each pod whose versions in `selection` are not together in any backup.
+fn mixed_groups(backups: &[BackupManifest], selection: &BackupManifest) -> BTreeSet<String> {
+    let mut mixed = BTreeSet::new();
+    for group in &selection.groups {
+        let selected: Vec<_> = selection.volumes.iter().filter(|volume| group.contains(&volume.name)).collect();
+        if !backups.iter().any(|backup| selected.iter().all(|volume| has_version(backup, volume))) {
+            mixed.insert(selected.iter().map(|volume| volume.claim.as_str()).collect::<Vec<_>>().join(" and "));
+        }
+    }
+    mixed
+}
+
+fn has_version(backup: &BackupManifest, volume: &SavedVolume) -> bool {
+    backup.volumes.iter().any(|own| own.name == volume.name && own.content.tree == volume.content.tree)
 }
 
 /// The backup file `base`, with the objects that the `volumes` need from the backup file `source`.
@@ -197,6 +218,15 @@ mod tests {
         backups[1].skipped.push(OmittedVolume { name: "e2".into(), claim: "e".into(), ..OmittedVolume::default() });
         let found = elsewhere(&backups, &backups[1], &VolumeInventory::default());
         assert_eq!(found.iter().map(|(_, volume)| &*volume.content.tree).collect::<Vec<_>>(), ["a1=z", "c1=x", "d2=z"]);
+    }
+
+    #[test]
+    fn versions_of_one_pod_from_different_instants_are_reported() {
+        let backups = [backup("1", "a1=x b1=x c1=x"), backup("2", "a1=y b1=x"), backup("3", "a1=z b1=z")];
+        for (versions, expected) in [("a1=y b1=x", ""), ("a1=z b1=z c1=x", ""), ("a1=z b1=x", "a and b")] {
+            let selection = BackupManifest { groups: vec![vec!["a1".into(), "b1".into()]; 2], ..backup("1", versions) };
+            assert_eq!(mixed_groups(&backups, &selection).into_iter().collect::<String>(), expected);
+        }
     }
 
     #[test]

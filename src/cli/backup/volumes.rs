@@ -27,8 +27,6 @@ pub(super) struct VolumeRestore<'a> {
     coordinator: BackupCoordinator<'a>,
     /// By the name of the volume.
     versions: BTreeMap<String, SavedVolume>,
-    /// The volumes that the backup left out on purpose.
-    skipped: BTreeSet<String>,
     /// By node, from before the transfers.
     surveys: BTreeMap<String, NodeSurvey>,
     /// The volumes whose data is written, by node.
@@ -92,7 +90,6 @@ impl<'a> VolumeRestore<'a> {
             hosts,
             coordinator,
             versions: backup.manifest.volumes.into_iter().map(|volume| (volume.name.clone(), volume)).collect_tree(),
-            skipped: backup.manifest.skipped.into_iter().map(|volume| volume.name).collect_tree(),
             surveys: BTreeMap::new(),
             transfers: BTreeMap::new(),
             outcomes: BTreeMap::new(),
@@ -127,7 +124,7 @@ impl<'a> VolumeRestore<'a> {
             // A volume that was not provisioned yet has no data to restore.
             let had_data = saved.local.get(&volume.name).is_some_and(|(_, object)| mapping::has_data(object));
             let Some(node) = mapping.placed.get(&volume.name).filter(|_| had_data).cloned() else { continue };
-            self.plan_volume(flags, HostedVolume { node, ..volume }, current).await;
+            self.plan_volume(flags, HostedVolume { node, ..volume }, saved, current).await;
         }
         if !flags.accept_data_loss {
             self.refuse_losses().await;
@@ -135,12 +132,18 @@ impl<'a> VolumeRestore<'a> {
         Ok(std::mem::take(&mut self.notes))
     }
 
-    async fn plan_volume(&mut self, flags: &RestoreFlags, volume: HostedVolume, current: &VolumeInventory) {
+    async fn plan_volume(
+        &mut self,
+        flags: &RestoreFlags,
+        volume: HostedVolume,
+        saved: &VolumeInventory,
+        current: &VolumeInventory,
+    ) {
         let HostedVolume { name, claim, node, .. } = &volume;
         let version = self.versions.get(name);
         let survey = self.surveys.get(node);
         let holding = survey.map(|survey| Holding::of(survey, name, version));
-        let is_excluded = version.is_none() && self.skipped.contains(name);
+        let is_excluded = version.is_none() && saved.excludes(&volume);
         let selection = flags.overwrite_volumes.as_deref().filter(|names| !(is_excluded && names.is_empty()));
         let mut decision = decide(flags.selects(selection, claim), &volume, survey, version.is_some(), current);
         if decision == Ok(VolumeAction::Keep) && matches!(holding, Some(Holding::Blank | Holding::Unrelated)) {

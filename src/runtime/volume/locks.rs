@@ -19,6 +19,11 @@ impl NamedLocks {
         self.find(name).lock_owned().await
     }
 
+    /// `None` if the lock `name` is held.
+    pub(super) fn try_lock(&self, name: &str) -> Option<OwnedMutexGuard<()>> {
+        self.find(name).try_lock_owned().ok()
+    }
+
     /// Runs blocking work under the lock. The thread holds it, not the caller: where that gives up, the next job still waits, and
     /// a disk that hangs takes one thread a name.
     pub(super) async fn run<T: Send + 'static>(

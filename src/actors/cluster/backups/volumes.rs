@@ -62,6 +62,11 @@ impl VolumeInventory {
         Ok(inventory)
     }
 
+    /// Whether an annotation on its claim excludes the volume from backups.
+    pub fn excludes(&self, volume: &HostedVolume) -> bool {
+        self.excluded.contains(&(volume.name.clone(), volume.claim.clone()))
+    }
+
     fn add_volume(&mut self, name: &str, volume: Value, object: Bytes) {
         let name = name.to_owned();
         let claim = match text(&volume, "/spec/claimRef/name") {
@@ -196,10 +201,11 @@ mod tests {
             let mut inventory = VolumeInventory::default();
             let volume =
                 HostedVolume { name: "pv".into(), claim: "a/own".into(), node: "n".into(), object: Bytes::new() };
-            inventory.local.insert("pv".into(), (volume, Value::Null));
+            inventory.local.insert("pv".into(), (volume.clone(), Value::Null));
             let metadata = serde_json::json!({ "annotations": { "shoal.dev/backup": value } });
             inventory
                 .add_claim(claim.into(), &serde_json::json!({ "metadata": metadata, "spec": { "volumeName": "pv" } }));
+            assert_eq!(inventory.excludes(&volume), skipped == 1);
             inventory.skip_excluded();
             assert_eq!((inventory.other.len(), inventory.local.len()), (skipped, 1 - skipped), "{claim} {value}");
         }

@@ -3,8 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
 use super::{JobResult, VolumeWorker, decode, repository};
 use shoal_archive::{ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, RestoreOptions, SavedContent};
@@ -16,29 +15,6 @@ use shoal_world::task::spawn_blocking;
 
 /// The area in which a running move keeps a file with the volume's name.
 const MOVES: &str = "moves";
-/// With the ID of a tree, the origin of staged data that is incomplete. Its time is that of the last attempt.
-const UNFINISHED: &str = "restoring:";
-const UNFINISHED_LIFETIME: Duration = Duration::from_hours(24);
-const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
-
-/// Removes the data of restores that were not resumed, until the node stops.
-pub(super) async fn expire_unfinished(worker: Weak<VolumeWorker>) {
-    loop {
-        tokio::time::sleep(EXPIRY_INTERVAL).await;
-        let Some(worker) = worker.upgrade() else { return };
-        let _turn = worker.turn.lock().await;
-        let copies = worker.local.inventory().await.unwrap_or_default();
-        for copy in copies.iter().filter(|copy| copy.place == CopyPlace::Staged) {
-            let path = Path::new(&copy.path);
-            if let Ok(Some(label)) = worker.local.label(path).await
-                && label.origin.starts_with(UNFINISHED)
-                && worker.clock.now().since(label.time) >= UNFINISHED_LIFETIME
-            {
-                worker.remove(path).await;
-            }
-        }
-    }
-}
 
 impl VolumeWorker {
     pub(super) async fn survey(&self, volumes: Vec<JobVolume>) -> JobResult<NodeSurvey> {
@@ -89,7 +65,9 @@ impl VolumeWorker {
         let data = content.data.clone().unwrap_or_else(unrecorded);
         let time = options.saved_at.unwrap_or_else(|| self.clock.now());
         let finished = CopyLabel { data: data.clone(), time, origin: format!("backup:{}", content.tree) };
-        let unfinished = CopyLabel { data, time: self.clock.now(), origin: format!("{UNFINISHED}{}", content.tree) };
+        let origin = format!("{}{}", LocalVolumes::UNFINISHED, content.tree);
+        let unfinished = CopyLabel { data, time: self.clock.now(), origin };
+        let _hold = self.local.hold_unfinished(&volume).await;
         let staged = self.local.staged_path(&volume)?;
         let restored = async {
             self.stage_or_resume(&volume, &unfinished, content.disk_bytes).await?;
@@ -97,6 +75,9 @@ impl VolumeWorker {
             let meter = self.space_meter(link);
             spawn_blocking(move || repository.restore(&content, &destination, &meter)).await??;
             self.check_not_moving(&volume)?;
+            // The flush may take long, and after a crash during it the data must still be resumed or expire.
+            let written = File::open(&staged)?;
+            spawn_blocking(move || nix::unistd::syncfs(written)).await??;
             self.local.set_label(&staged, finished).await?;
             if overwrite {
                 let request =
