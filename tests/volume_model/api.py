@@ -76,9 +76,12 @@ class Api:
         self.wait_until_gone(f"{claims(namespace)}/{name}")
         self.wait_until_gone(f"{VOLUMES}/{volume}")
 
+    def history(self, namespace):
+        path = f"/shoal/v1/undo/history?resource=persistentvolumeclaims&namespace={namespace}&name=data"
+        return self.get(path)["items"]
+
     def last_deletion(self, namespace):
-        history = self.get(f"/shoal/v1/undo/history?resource=persistentvolumeclaims&namespace={namespace}&name=data")
-        return next(item["revision"] for item in history["items"] if item["verb"] == "delete")
+        return next(item["revision"] for item in self.history(namespace) if item["verb"] == "delete")
 
     def node_of(self, volume):
         return self.get(f"{VOLUMES}/{volume}")["spec"]["csi"]["volumeAttributes"]["node"]

@@ -51,33 +51,66 @@ def verify(scenario):
 
 def restore(scenario, volume):
     backup = scenario.rng.choice(scenario.oracle.holders(volume.name))
-    is_default = [backup] == scenario.oracle.complete_backups()[-1:]
-    flags = [] if is_default else ["--backup", backup.id]
-    output = restore_version(scenario, volume, backup, flags, scenario.rng.random() < 0.7)
-    newest = scenario.oracle.versions(volume.name)[-1]
-    if is_default and newest.tree != backup.saved[volume.name].tree:
-        require("--newest-volumes" in output, "message", "the restore does not mention the newer version")
+    flags = ["-n", volume.namespace, *select(scenario.oracle, backup)]
+    overwrites = scenario.fault == "oversize" or scenario.rng.random() < 0.7
+    restore_volumes(scenario, [volume], backup, flags, volume if overwrites else None)
 
 
 def restore_newest(scenario, volume):
     newest = scenario.oracle.holders(volume.name)[-1]
-    restore_version(scenario, volume, newest, ["--newest-volumes"], may_overwrite=True)
+    restore_volumes(scenario, [volume], newest, ["-n", volume.namespace, "--newest-volumes"], volume)
 
 
-def restore_version(scenario, volume, backup, flags, may_overwrite):
-    flags = [*flags, "--overwrite-volumes=data"] if may_overwrite else flags
-    result = scenario.run("restore", *scenario.repository, "-n", volume.namespace, "--yes", "-o", "json", *flags)
+def cluster_backups(oracle, volume):
+    """The complete backups with this volume whose restore deletes no claim."""
+    needed = {other.name for other in oracle.volumes if other.exists or other is volume}
+    return [backup for backup in oracle.complete_backups() if needed <= backup.claimed]
+
+
+def restore_cluster(scenario, volume):
+    backup = scenario.rng.choice(cluster_backups(scenario.oracle, volume))
+    volumes = [other for other in scenario.oracle.volumes if other.name in backup.saved]
+    restore_volumes(scenario, volumes, backup, select(scenario.oracle, backup), volume)
+
+
+def select(oracle, backup):
+    return [] if [backup] == oracle.complete_backups()[-1:] else ["--backup", backup.id]
+
+
+def restore_volumes(scenario, volumes, backup, flags, overwritten):
+    command = ["restore", *scenario.repository, "--yes", "-o", "json", *flags]
+    if overwritten:
+        command.append(f"--overwrite-volumes={overwritten.namespace}/data")
+        command += scenario.consent_flags(overwritten, command)
+    result = scenario.run(*command)
     require(result.returncode == 0, "progress", "the restore failed")
-    (outcome,) = json.loads(result.stdout)["volumes"]
-    with_data = "overwrite" if may_overwrite else "keep"
-    action = with_data if volume.tree else "restore"
-    # An attempt that failed may have installed the data.
-    is_true = outcome["action"] == action or (scenario.may_fail and outcome["action"] == with_data)
-    require(is_true, "message", f"the restore reports {outcome}, expected {action}")
-    require(scenario.api.wait_until_bound(volume.namespace) == volume.name, "message", "the claim has another volume")
-    node = scenario.api.node_of(volume.name)
-    require(outcome["node"] == node, "message", f"the volume is on {node}")
-    require(not volume.exists or node == volume.node, "exact", "the restore has changed the volume's node")
-    if action != "keep":
-        volume.install(backup.saved[volume.name].tree, node)
-    return result.stdout + result.stderr
+    report = json.loads(result.stdout)
+    outcomes = {outcome["name"]: outcome for outcome in report["volumes"]}
+    require(set(outcomes) == {volume.name for volume in volumes}, "message", "the restore reports other volumes")
+    for volume in volumes:
+        outcome, version = outcomes[volume.name], backup.saved[volume.name]
+        with_data = "overwrite" if volume is overwritten else "keep"
+        action = with_data if volume.tree else "restore"
+        # An attempt that failed may have installed the data.
+        is_true = outcome["action"] == action or (scenario.may_fail and outcome["action"] == with_data)
+        require(is_true, "message", f"the restore reports {outcome}, expected {action}")
+        require(scenario.api.wait_until_bound(volume.namespace) == volume.name, "message", "it has another volume")
+        node = scenario.api.node_of(volume.name)
+        require(outcome["node"] == node, "message", f"the volume is on {node}")
+        require(not volume.exists or node == volume.node, "exact", "the restore has changed the volume's node")
+        for text in expected_notes(scenario, volume, version, outcome):
+            is_noted = any(text in note and volume.name in note for note in report["notes"])
+            require(is_noted, "message", f"no note about {volume.name} has {text!r}")
+        if action != "keep":
+            volume.install(version.tree, node)
+
+
+def expected_notes(scenario, volume, version, outcome):
+    if scenario.oracle.holders(volume.name)[-1].saved[volume.name].tree != version.tree:
+        yield "--newest-volumes"
+    for copy in volume.trashed():
+        if copy.is_promised and copy.node == outcome["node"] and copy.time > version.time:
+            yield f"node {copy.node} has newer data"
+    # A node that is killed after the transfer cannot report its trash.
+    if outcome["action"] == "overwrite" and scenario.fault != "kill":
+        yield "has the overwritten data" if volume.fits_trash else "was not kept"

@@ -10,6 +10,7 @@ import keys
 from bucket import Bucket
 from checks import Violation, wait_for
 from cluster import PASSPHRASE, isolate, start_cluster
+from scenario import TRASH_BYTES
 from sequences import run_seed
 
 from api import SNAPSHOT_GROUP
@@ -38,6 +39,7 @@ def main():
 
 def run_seeds(cluster, options):
     bucket = Bucket()
+    cluster.succeed("config", "set", f"undo.max_volume_bytes={TRASH_BYTES}")
     cluster.succeed("volume", "enable-snapshots")
     cluster.succeed("backup", "--volumes", bucket.location, "--passphrase-file", cluster.passphrase)
     repository = keys.empty_repository(bucket.objects, PASSPHRASE)

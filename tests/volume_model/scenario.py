@@ -1,6 +1,7 @@
 """The state of one seed: its volumes, the faults that it injects, and the comparison of the disks with the model."""
 
 import json
+import os
 import time
 from contextlib import contextmanager, nullcontext
 
@@ -9,6 +10,9 @@ from checks import require, wait_for
 from oracle import Oracle, Volume
 
 from api import SNAPSHOT_GROUP, VOLUMES
+
+# The setting undo.max_volume_bytes. Only the fault `oversize` exceeds it.
+TRASH_BYTES = 32 << 20
 
 
 class Scenario:
@@ -50,7 +54,7 @@ class Scenario:
     @property
     def may_fail(self):
         """Whether the step's fault excuses a failure. A command must outlast a bucket's temporary errors."""
-        return self.fault not in (None, "throttle")
+        return self.fault not in (None, "throttle", "oversize")
 
     def kill_if_due(self):
         if self.fault == "kill":
@@ -66,6 +70,20 @@ class Scenario:
         """Runs a command under the step's fault. If that makes it fail, runs it again, as the manual advises."""
         result = self.attempt(*arguments, *first_flags)
         return self.cluster.run(*arguments) if result.returncode and self.may_fail else result
+
+    def consent_flags(self, volume, command):
+        """The flags for a command that replaces the volume's data. They must lose it only if the trash is too small."""
+        if self.fault != "oversize" or not volume.tree or volume.is_image:
+            return ["--accept-data-loss"] if not self.fault and self.rng.random() < 0.3 else []
+        with (self.path(volume) / "ballast").open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, TRASH_BYTES)
+        volume.tree = trees.read(self.path(volume))
+        result = self.cluster.run(*command)
+        require(result.returncode, "kept", "data was replaced although the trash cannot keep it")
+        require("--accept-data-loss" in result.stdout + result.stderr, "message", "the refusal does not name the flag")
+        self.check_disks()
+        volume.fits_trash = False
+        return ["--accept-data-loss"]
 
     def query(self, *arguments):
         return json.loads(self.cluster.succeed(*arguments, "-o", "json"))

@@ -10,8 +10,9 @@ from scenario import Scenario
 
 RANDOM_STEPS = 10
 # The chance of each fault in a step that it can affect. A kill is rare because the restart costs the most.
-FAULT_RATES = {"kill": 0.08, "fill": 0.15, "throttle": 0.15, "deny": 0.15}
+FAULT_RATES = {"kill": 0.08, "fill": 0.15, "throttle": 0.15, "deny": 0.15, "oversize": 0.15}
 NODE_FAULTS = ("kill", "fill")
+BACKUP_FAULTS = (*NODE_FAULTS, "throttle", "deny")
 ALL_FAULTS = tuple(FAULT_RATES)
 
 
@@ -49,17 +50,19 @@ OPERATIONS = {
         Operation(volume_steps.clone, 1, has_data),
         Operation(volume_steps.move, 3, has_data, NODE_FAULTS),
         Operation(volume_steps.delete, 3, lambda _, volume: volume.exists, NODE_FAULTS),
-        Operation(volume_steps.undo, 6, lambda _, volume: volume_steps.deletions(volume), NODE_FAULTS),
-        Operation(volume_steps.recover, 3, lambda _, volume: volume_steps.recoverable(volume), ("kill",)),
+        Operation(volume_steps.undo, 6, lambda _, volume: volume_steps.deletions(volume), (*NODE_FAULTS, "oversize")),
+        Operation(volume_steps.purge, 2, lambda _, volume: volume.deleted_on, ("kill",)),
+        Operation(volume_steps.recover, 3, lambda _, volume: volume_steps.recoverable(volume), ("kill", "oversize")),
         Operation(volume_steps.list_copies, 1, always),
         Operation(volume_steps.lose_volume, 1, has_data),
         Operation(volume_steps.lose_disk, 1, has_data, ("kill",)),
-        Operation(backup_steps.back_up, 3, always, ALL_FAULTS),
-        Operation(backup_steps.retry, 2, is_last_backup_partial, ALL_FAULTS),
+        Operation(backup_steps.back_up, 3, always, BACKUP_FAULTS),
+        Operation(backup_steps.retry, 2, is_last_backup_partial, BACKUP_FAULTS),
         Operation(backup_steps.back_up_and_prune, 1, always, ("throttle",)),
         Operation(backup_steps.prune, 2, lambda oracle, _: len(oracle.backups) > 1, ("throttle",)),
         Operation(backup_steps.restore, 3, is_saved, ALL_FAULTS),
         Operation(backup_steps.restore_newest, 2, is_saved, ALL_FAULTS),
+        Operation(backup_steps.restore_cluster, 2, backup_steps.cluster_backups, ALL_FAULTS),
     ]
 }
 
@@ -70,7 +73,8 @@ THEMES = [
     "back_up:deny other.lose_volume back_up lose_disk back_up_and_prune restore_newest retry",
     "back_up write delete restore:throttle delete:kill undo",
     "idle back_up rename idle back_up snapshot move:fill restore_newest restore_snapshot clone",
-    "back_up write delete restore undo",
+    "back_up write delete restore undo recover:oversize move delete purge",
+    "back_up snapshot other.delete restore_cluster:oversize write delete restore undo:oversize",
 ]
 
 

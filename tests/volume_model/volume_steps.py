@@ -86,16 +86,19 @@ def delete(scenario, volume):
 
 
 def deletions(volume):
-    return [copy for copy in volume.copies if copy.kind == "trash"]
+    return [copy for copy in volume.copies if copy.kind == "trash" and copy.key]
 
 
 def undo(scenario, volume):
     copy = scenario.rng.choice(deletions(volume))
     command = ["undo", "pvc/data", "-n", volume.namespace, "--revision", copy.key]
-    # An undo waits for disk space.
-    result = scenario.run(*command, first_flags=["--timeout", "2s"] if scenario.fault == "fill" else [])
+    if copy.is_promised and copy.node == volume.node:
+        command += scenario.consent_flags(volume, command)
+    waits_for_space = scenario.fault == "fill" and not volume.exists
+    result = scenario.run(*command, first_flags=["--timeout", "2s"] if waits_for_space else [])
     if result.returncode == 0:
         require(copy.tree, "message", "the undo succeeded although the deleted volume had no data")
+        require(scenario.may_fail or "/data restored" in result.stdout, "message", "the undo reports no change")
         volume.copies.remove(copy)
         volume.install(copy.tree, copy.node)
         require(scenario.api.node_of(volume.name) == copy.node, "message", "the volume is not on the node of its data")
@@ -110,15 +113,34 @@ def undo(scenario, volume):
         require(scenario.api.wait_until_bound(volume.namespace) == volume.name, "message", "it has another volume")
 
 
+def purge(scenario, volume):
+    scenario.cluster.succeed("undo", "--purge", "pvc/data", "-n", volume.namespace)
+    scenario.kill_if_due()
+    require(not scenario.api.history(volume.namespace), "message", "the claim still has a history")
+    if not volume.exists:
+        # A PersistentVolume carries the request to the node.
+        scenario.api.wait_for_release(volume.namespace, volume.name)
+    for node in volume.purge():
+        left = list(scenario.cluster.nodes[node].volumes.glob(f".trash/{volume.name}*"))
+        require(not left, "message", f"the purge has left {left}")
+
+
 def recoverable(volume):
-    return [copy for copy in volume.promised("replaced") if volume.exists and copy.node == volume.node]
+    return [copy for copy in volume.trashed() if copy.is_promised and volume.exists and copy.node == volume.node]
 
 
 def recover(scenario, volume):
     copy = scenario.rng.choice(recoverable(volume))
+    # Copies with equal data cannot be told apart, so an undo may miss any of them afterwards.
+    for twin in deletions(volume):
+        if (twin.kind, twin.node, twin.tree) == (copy.kind, copy.node, copy.tree):
+            twin.key = None
     item = list_copies(scenario, volume)[copy]
-    result = scenario.run("volume", "recover", "data", "-n", volume.namespace, "--copy", item["name"])
-    require(result.returncode == 0, "progress", "the replaced data was not recovered")
+    command = ["volume", "recover", "data", "-n", volume.namespace, "--copy", item["name"]]
+    result = scenario.run(*command, *scenario.consent_flags(volume, command))
+    require(result.returncode == 0, "progress", "the copy was not recovered")
+    fate = "no data was replaced" if not volume.tree else "is in the trash" if volume.fits_trash else "is lost"
+    require(scenario.may_fail or fate in result.stdout, "message", f"the output lacks {fate!r}")
     volume.copies.remove(copy)
     volume.install(copy.tree, copy.node)
 
@@ -129,6 +151,8 @@ def list_copies(scenario, volume):
     items = report["items"]
     live = [item["node"] for item in items if item["kind"] == "live"]
     require(live == ([volume.node] if volume.tree else []), "message", f"live data is listed on {live}")
+    missing = [volume.name] if volume.exists and not volume.tree else []
+    require(report["missing"] == missing, "message", f"the volumes without data are {missing}")
     backups = {item["name"] for item in items if item["kind"] == "backup"}
     expected = {backup.id for backup in scenario.oracle.holders(volume.name)}
     require(backups == expected, "message", f"the backups with the volume are {expected}, not {backups}")
@@ -141,6 +165,7 @@ def list_copies(scenario, volume):
         candidates = (item for item in items if (item["kind"], item["node"]) == (copy.kind, copy.node))
         matches[copy] = next((item for item in candidates if stored.get(item["location"]) == copy.tree), None)
         require(matches[copy], "message", f"the {copy.kind} copy {copy.key} on {copy.node} is not listed")
+        require(not matches[copy]["orphaned"], "message", f"the {copy.kind} copy {copy.key} is not orphaned")
         items.remove(matches[copy])
     return matches
 
