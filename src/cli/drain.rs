@@ -80,7 +80,9 @@ fn check(before: &DrainProgress, flags: &DrainFlags) -> Result<(), Failure> {
         let pods = abbreviate(&before.empty_dirs);
         refusals.push(format!("these pods would lose their emptyDir data (use --delete-emptydir-data): {pods}"));
     }
-    refusals.extend(before.refusals(!flags.options.keep_volumes, !flags.options.no_replace));
+    if !flags.options.skip_checks {
+        refusals.extend(before.refusals(!flags.options.keep_volumes, !flags.options.no_replace));
+    }
     if refusals.is_empty() {
         return Ok(());
     }

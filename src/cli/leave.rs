@@ -109,7 +109,11 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
 
 /// Refuses a drain that cannot finish, and the loss of volumes on a node that may only be restarting.
 fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result<(), Failure> {
-    let mut refusals = before.refusals(moves_volumes(before, flags), before.can_replace && !flags.options.no_replace);
+    let replaces_pods = before.can_replace && !flags.options.no_replace;
+    let mut refusals = Vec::new();
+    if !flags.options.skip_checks {
+        refusals.extend(before.refusals(moves_volumes(before, flags), replaces_pods));
+    }
     if before.is_away && !before.local_volumes.is_empty() {
         refusals.push(format!(
             "its node process does not respond and may be restarting; start it, so that these volumes can move: {}",

@@ -187,11 +187,12 @@ fn a_worker_drains_itself_within_its_disruption_budgets_and_reports_a_lost_quoru
     a.kubectl(&["annotate", "deployment", "web", "shoal.dev/replace-before-eviction=false"]);
     let pods = || a.kubectl(&["get", "pods", "-o=jsonpath={.items[*].metadata['uid','deletionTimestamp']}"]);
     let before = pods();
-    let refusal = w.local(&["leave", "--timeout", "1s"]).expect_err("the budget allows no eviction");
+    let refusal = w.local(&["leave", "--timeout", "1s", "--skip-checks"]).expect_err("the budget allows no eviction");
     assert!(refusal.contains("disruption budget web") && refusal.contains("--force"), "{refusal}");
     wait_until("the dry run is refused too", PATIENCE, || {
         same(w.local(&["leave", "--dry-run"]).is_err_and(|why| why.contains("disruption budget web")), true)
     });
+    assert!(w.leave().is_err_and(|why| why.contains("nothing was changed")));
     assert!(a.shoal(&["leave", "w", "--force", "--dry-run"]).contains("would be permanently removed"));
     assert_eq!(pods(), before, "no pod is lost, not even the bare one");
     assert_eq!(a.kubectl(&["get", "node", "w", "-o=jsonpath={.spec.unschedulable}"]).trim(), "");

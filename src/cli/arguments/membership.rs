@@ -67,6 +67,9 @@ pub struct DrainOptions {
     /// Leave local volumes on the node instead of moving them; their pods cannot run elsewhere
     #[arg(long)]
     pub keep_volumes: bool,
+    /// Start even if a volume or a PodDisruptionBudget may block the drain; each move and eviction is still checked
+    #[arg(long)]
+    pub skip_checks: bool,
 }
 
 /// Flags of `shoal leave`.

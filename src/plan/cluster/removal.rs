@@ -134,6 +134,8 @@ pub struct DrainObstacles {
     pub volumes: BTreeMap<String, String>,
     /// The PodDisruptionBudget that never allows an eviction without a replacement, by pod.
     pub budgets: BTreeMap<String, String>,
+    /// Whether the checks failed or timed out, so that the obstacles are unknown.
+    pub incomplete: bool,
 }
 
 impl DrainProgress {
@@ -147,7 +149,9 @@ impl DrainProgress {
         let pods = pods.map(|(pod, budget)| {
             format!("pod {pod} cannot be evicted: the disruption budget {budget} never allows it")
         });
-        volumes.chain(pods).collect()
+        let unknown = "the leader did not finish checking the volumes and disruption budgets; try again, or use \
+                       --skip-checks";
+        volumes.chain(pods).chain(self.obstacles.incomplete.then(|| unknown.to_owned())).collect()
     }
 }
 
@@ -345,5 +349,13 @@ mod tests {
             let found = bound_local_volume(&volume, node);
             assert_eq!(found.as_deref(), is_named.then_some("pv (claim default/data)"), "{spec} {phase} {node}");
         }
+    }
+
+    #[test]
+    fn unfinished_checks_refuse_a_drain() {
+        let mut progress = DrainProgress::default();
+        assert!(progress.refusals(true, true).is_empty());
+        progress.obstacles.incomplete = true;
+        assert!(progress.refusals(false, true)[0].contains("--skip-checks"));
     }
 }

@@ -23,8 +23,7 @@ const MAX_CONFLICTS: u32 = 5;
 /// Time for the checks before a drain; less than the caller waits.
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs the checks before a drain. If they do not finish, there is no obstacle: a forced removal must stay possible,
-/// and each move and eviction is checked again.
+/// Runs the checks before a drain. Their failure is an obstacle and not an error, so a forced removal stays possible.
 pub(super) async fn obstacles(store: &Store, cached: &Snapshot, node: &NodeId) -> DrainObstacles {
     let store = store.clone();
     let name = node.0.clone();
@@ -32,8 +31,8 @@ pub(super) async fn obstacles(store: &Store, cached: &Snapshot, node: &NodeId) -
     let check = spawn_blocking(move || {
         // The cache lacks the resources of the volume controller if that runs on another node.
         for selection in PersistentVolumes.follows().selections()? {
-            if snapshot.list(selection.resource, None).next().is_none() {
-                for record in store.list(&Scope::resource(selection.resource, None), None, None, 0).ok()?.records {
+            for record in store.list(&Scope::resource(selection.resource, None), None, None, 0).ok()?.records {
+                if snapshot.get(&record.key).is_none() {
                     snapshot.put(Arc::new(record.object()));
                 }
             }
@@ -42,7 +41,7 @@ pub(super) async fn obstacles(store: &Store, cached: &Snapshot, node: &NodeId) -
     });
     let Ok(Ok(Some(obstacles))) = timeout(PREFLIGHT_TIMEOUT, check).await else {
         tracing::warn!(%node, "failed to check the volumes and PodDisruptionBudgets before a drain");
-        return DrainObstacles::default();
+        return DrainObstacles { incomplete: true, ..DrainObstacles::default() };
     };
     obstacles
 }

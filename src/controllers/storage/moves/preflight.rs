@@ -5,16 +5,19 @@ use std::sync::Arc;
 use super::fit::PodFit;
 use super::stored::{self, StoredMove};
 use super::{budgets, start, users};
+use crate::scheduler::Scheduler;
 use shoal_kube::object::Object;
-use shoal_plan::Snapshot;
 use shoal_plan::cluster::removal::{self, DrainObstacles};
 use shoal_plan::storage::{local, volumes};
+use shoal_plan::{Controller as _, Snapshot};
 use shoal_procedure::volume_move::record::{MovePhase, MoveRecord};
 
 /// Checks the moves in the order of the drain. Each sees the capacity that the earlier moves have taken.
 pub fn obstacles(node: &str, snapshot: &Snapshot) -> DrainObstacles {
     let mut obstacles = DrainObstacles::default();
     let mut cluster = snapshot.clone();
+    // Otherwise each placement would index all pods again.
+    Scheduler.prepare(&mut cluster);
     for volume in volumes(snapshot) {
         let Some(current) = cluster.get(&volume.object.key).filter(|current| local::is_on(current, node)) else {
             continue;
