@@ -55,11 +55,15 @@ impl<'s> PodFit<'s> {
             MoveNodeState::Ready if is_cordoned(node, &self.cluster) => return Err(format!("node {node} is cordoned")),
             MoveNodeState::Ready => {}
         }
-        let largest = self.volumes.iter().filter_map(|volume| VolumeFacts::of(volume).ok());
-        let largest = largest.max_by_key(|facts| stored::size_bytes(facts));
-        if let Some((largest, target)) = largest.zip(self.cluster.get(&ObjectKey::new(id::NODES, "", node))) {
-            let too_small = |why| format!("the target has no space for the copy: {why}");
-            disk_size::check(largest.size, target).map_err(too_small)?;
+        for volume in self.volumes.iter().filter_map(|volume| VolumeFacts::of(volume).ok()) {
+            let check = |name: &str| {
+                let found = self.cluster.get(&ObjectKey::new(id::NODES, "", name));
+                found.map_or(Ok(()), |found| disk_size::check(volume.size, found))
+            };
+            // Earlier releases allowed a size above that of the disk. Such a volume must stay movable.
+            if volume.home.as_deref().is_none_or(|home| check(home).is_ok()) {
+                check(node).map_err(|why| format!("the target has no space for the copy: {why}"))?;
+            }
         }
         let mut cluster = self.with_volumes(|volume| relocate(volume, node))?;
         for (key, pod) in &self.pods {
@@ -75,7 +79,7 @@ impl<'s> PodFit<'s> {
         Ok(cluster)
     }
 
-    /// The best node other than `source`, preferably with unclaimed disk space for the volumes.
+    /// The best node other than `source`, preferably with free and unclaimed disk space for the volumes.
     /// The target of a move that has failed, `failed`, comes last.
     pub fn choose(&self, source: &str, failed: Option<&str>) -> Result<String, String> {
         let (mut candidates, mut why) = match self.pods.first() {
@@ -91,8 +95,7 @@ impl<'s> PodFit<'s> {
         };
         candidates.retain(|node| node != source);
         let shortfalls = self.shortfalls();
-        candidates
-            .shared_sort_by_key(|node| (Some(node.as_str()) == failed, shortfalls.get(node).copied().unwrap_or(0)));
+        candidates.shared_sort_by_key(|node| (Some(node.as_str()) == failed, shortfalls.get(node).copied()));
         for node in candidates.into_iter().take(MAX_CANDIDATES) {
             match self.check(&node) {
                 Ok(()) => return Ok(node),
@@ -102,8 +105,9 @@ impl<'s> PodFit<'s> {
         Err(why)
     }
 
-    /// For each node, the bytes by which the sizes of its volumes would exceed its disk after the move.
-    fn shortfalls(&self) -> BTreeMap<String, u64> {
+    /// For each node, the bytes by which the moved volumes exceed its spare space, and by which all its volumes would
+    /// exceed its disk. Both use the requested sizes.
+    fn shortfalls(&self) -> BTreeMap<String, (u64, u64)> {
         let moved = self.volumes.iter().filter_map(|volume| VolumeFacts::of(volume).ok());
         let moved = moved.map(|facts| stored::size_bytes(&facts)).fold(0, u64::saturating_add);
         let mut claimed: BTreeMap<String, u64> = BTreeMap::new();
@@ -112,12 +116,15 @@ impl<'s> PodFit<'s> {
             let bytes = claimed.entry(home).or_insert(moved);
             *bytes = bytes.saturating_add(stored::size_bytes(&volume));
         }
+        let mut shortfalls = BTreeMap::new();
         for node in self.cluster.list(id::NODES, None) {
+            let name = node.key.name.to_string();
             let disk = disk_size::disk_size(node).and_then(|size| u64::try_from(size.units()).ok());
-            let bytes = claimed.entry(node.key.name.to_string()).or_insert(moved);
-            *bytes = bytes.saturating_sub(disk.unwrap_or(u64::MAX));
+            let excess = claimed.get(&name).unwrap_or(&moved).saturating_sub(disk.unwrap_or(u64::MAX));
+            let spare = disk_size::spare_bytes(node).or(disk).unwrap_or(u64::MAX);
+            shortfalls.insert(name, (moved.saturating_sub(spare), excess));
         }
-        claimed
+        shortfalls
     }
 
     /// Sorted by their number of local volumes.

@@ -11,7 +11,7 @@ use crate::tests::{TestCluster, node, pod};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
-use shoal_plan::storage::disk_size::DISK_BYTES;
+use shoal_plan::storage::disk_size::{DISK_BYTES, SPARE_BYTES};
 use shoal_plan::storage::local;
 use shoal_plan::storage::moves::{self, EvacuationStep, MoveState};
 use shoal_procedure::volume_move::record::{MoveProgress, MoveReport};
@@ -235,6 +235,20 @@ fn move_refuses_a_small_disk_and_prefers_unclaimed_space() {
         cluster.edit(&key, |node| node["metadata"]["annotations"][DISK_BYTES] = "1500Mi".into());
         request(&mut cluster, "y", None);
         assert_eq!(state(&cluster, "y").2, format!("copying to node {large}"));
+    }
+}
+
+#[test]
+fn move_of_an_oversized_volume_prefers_the_node_with_spare_space() {
+    for (full, empty) in [("b", "c"), ("c", "b")] {
+        let mut cluster = cluster(&["x"], &[user("p", &["x"])]);
+        for (name, spare) in [("a", "0"), (full, "1000"), (empty, "400000000")] {
+            cluster.edit(&ObjectKey::new(id::NODES, "", name), |node| {
+                node["metadata"]["annotations"] = json!({ DISK_BYTES: "500Mi", SPARE_BYTES: spare });
+            });
+        }
+        request(&mut cluster, "x", None);
+        assert_eq!(state(&cluster, "x").2, format!("copying to node {empty}"));
     }
 }
 
