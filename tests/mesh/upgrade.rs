@@ -52,6 +52,8 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
 
     upgrade(&b, &[text(&crashing), "--dry-run"]).expect("it crashes only as a node");
     assert!(status(&b).expect("a status")["operation"].is_null());
+    let tested = Path::new("upgrade").join(checksum(&crashing)).join("shoal");
+    assert!([&a, &b, &c, &worker].iter().all(|machine| machine.data.join(&tested).is_symlink()), "it is deleted");
 
     let clients = Clients::start(&[&a, &b, &c]);
     // The copy is large, so only the worker has to fetch it.
@@ -114,6 +116,14 @@ fn upgrade_returns_from_a_bad_binary_and_keeps_containers() {
     node.up(&[]);
     let printed = client.join().expect("the client").expect_err("a stopped upgrade");
     assert!(printed.contains("was interrupted by a restart"), "{printed}");
+    wait_healthy(&node);
+
+    // A node takes its checksum from its directory's name, so the real binary passes for the delivered one.
+    let podless = fake_release(files.path(), "podless", &["-DACTION=run_without_setuid(words)"]);
+    let directory = node.data.join("upgrade").join(checksum(&podless));
+    fs::create_dir_all(&directory).expect("a directory");
+    fs::rename(new_release(&directory), directory.join("shoal.real")).expect("a rename");
+    refused(&node, &[text(&podless), "--health-timeout", "20s"], "node a has not run a test pod");
     assert_eq!(binaries(&node), [checksum(Path::new(SHOAL))]);
     assert_eq!(describe(&node), before);
 }

@@ -7,7 +7,7 @@ use super::node::UpgradeNode;
 use super::record::StoredOperation;
 use shoal_api::handlers::cluster_admin::upgrade::{UpgradeAdmin, UpgradeDryRun, UpgradeRequest};
 use shoal_kube::status::{Reason, Status};
-use shoal_procedure::upgrade::node::UpgradeStatus;
+use shoal_procedure::upgrade::node::{NodeActivity, UpgradeCommand, UpgradeStatus};
 use shoal_procedure::upgrade::operation::{Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation};
 use shoal_procedure::upgrade::planner::{self, UpgradeAction};
 use shoal_procedure::upgrade::rules;
@@ -74,30 +74,55 @@ impl UpgradeAdmin for UpgradeNode {
 
     /// The operation is never stored, so no leader can restart a node for it.
     async fn dry_run(&self, request: UpgradeRequest, id: Option<u64>) -> Result<UpgradeDryRun, Status> {
-        let latest = StoredOperation::read_current(&self.peers.store).await?.operation.ok().flatten();
-        let mut operation = propose(self, request, latest.as_ref())?;
-        // Nodes report only their failure with the highest ID, so a dry run must stay below later operations.
-        let now = u64::try_from(self.world.clock.now().0).unwrap_or(0);
-        operation.id = id.unwrap_or(now).min(now);
-        let goal = &operation.goal;
-        if find_same(latest.as_ref(), goal).is_some() {
-            return Ok(UpgradeDryRun { id: operation.id, waiting_for: None });
+        let has_binary = matches!(request.goal, UpgradeGoal::Upgrade(_));
+        let result = dry_run_step(self, request, id).await;
+        let is_waiting = result.as_ref().is_ok_and(|progress| progress.waiting_for.is_some());
+        if has_binary && !is_waiting {
+            discard_binary(self).await;
         }
-        let cluster = self.peers.observe().await;
-        // Like a real upgrade, it waits for a node that becomes unhealthy after the start.
-        if id.is_none() || latest.as_ref().is_some_and(UpgradeOperation::is_running) {
-            rules::admit(goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
+        result
+    }
+}
+
+async fn dry_run_step(node: &UpgradeNode, request: UpgradeRequest, id: Option<u64>) -> Result<UpgradeDryRun, Status> {
+    let latest = StoredOperation::read_current(&node.peers.store).await?.operation.ok().flatten();
+    let mut operation = propose(node, request, latest.as_ref())?;
+    // Nodes report only their failure with the highest ID, so a dry run must stay below later operations.
+    let now = u64::try_from(node.world.clock.now().0).unwrap_or(0);
+    operation.id = id.unwrap_or(now).min(now);
+    let goal = &operation.goal;
+    if find_same(latest.as_ref(), goal).is_some() {
+        return Ok(UpgradeDryRun { id: operation.id, waiting_for: None });
+    }
+    let cluster = node.peers.observe().await;
+    // Like a real upgrade, it waits for a node that becomes unhealthy after the start.
+    if id.is_none() || latest.as_ref().is_some_and(UpgradeOperation::is_running) {
+        rules::admit(goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
+    }
+    let waiting_for = match planner::preflight(&operation, &cluster) {
+        // A node that is still fetching the binary could not delete it.
+        Some(UpgradeAction::Record(_)) if cluster.find(NodeActivity::Preparing).is_some() => {
+            Some(planner::DISTRIBUTING.to_owned())
         }
-        let waiting_for = match planner::preflight(&operation, &cluster) {
-            Some(UpgradeAction::Record(stopped)) => return Err(refusal(goal.name(), &stopped.message)),
-            Some(UpgradeAction::Send(commands)) => {
-                self.peers.send(commands).await;
-                Some(planner::DISTRIBUTING.to_owned())
-            }
-            Some(UpgradeAction::Wait(reason)) => Some(reason),
-            Some(UpgradeAction::RaiseLevel) | None => None,
-        };
-        Ok(UpgradeDryRun { id: operation.id, waiting_for })
+        Some(UpgradeAction::Record(stopped)) => return Err(refusal(goal.name(), &stopped.message)),
+        Some(UpgradeAction::Send(commands)) => {
+            node.peers.send(commands).await;
+            Some(planner::DISTRIBUTING.to_owned())
+        }
+        Some(UpgradeAction::Wait(reason)) => Some(reason),
+        Some(UpgradeAction::RaiseLevel) | None => None,
+    };
+    Ok(UpgradeDryRun { id: operation.id, waiting_for })
+}
+
+/// Deletes the binary of a dry run from all nodes, unless an operation may need it. A failure only wastes space.
+async fn discard_binary(node: &UpgradeNode) {
+    let cluster = node.peers.observe().await;
+    let stored = StoredOperation::read_current(&node.peers.store).await.and_then(|stored| stored.operation);
+    if stored.is_ok_and(|latest| latest.is_none_or(|latest| !latest.is_running())) {
+        let idle = cluster.reports().filter(|(_, report)| report.activity == NodeActivity::Idle);
+        let commands = idle.map(|(node, _)| (node.name.clone(), UpgradeCommand::prune())).collect();
+        node.peers.send(commands).await;
     }
 }
 

@@ -175,6 +175,13 @@ impl ObservedNode {
     }
 }
 
+impl UpgradeCommand {
+    /// Deletes the unused binaries. Every release does that after a `Confirm`, and no trial has this checksum.
+    pub fn prune() -> Self {
+        Self::Confirm(Checksum::from_digest(&[0; 32]))
+    }
+}
+
 impl ObservedCluster {
     /// The nodes that responded.
     pub fn reports(&self) -> impl Iterator<Item = (&ObservedNode, &NodeUpgradeReport)> {

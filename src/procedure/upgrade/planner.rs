@@ -101,7 +101,13 @@ impl UpgradePlanner<'_> {
     fn stop_on_failure(&self) -> Option<UpgradeAction> {
         self.cluster.reports().find_map(|(node, report)| {
             let failure = report.failure.as_ref().filter(|failure| failure.operation == self.operation.id)?;
-            Some(self.stop(&format!("node {}: {}", node.name, failure.message)))
+            let cause = match &self.cluster.test_pod {
+                TestPodState::Waiting(why) | TestPodState::Failed(why) if self.operation.ran_test_pod == Some(true) => {
+                    format!("; the test pod did not succeed: {why}")
+                }
+                _ => String::new(),
+            };
+            Some(self.stop(&format!("node {}: {}{cause}", node.name, failure.message)))
         })
     }
 
