@@ -94,7 +94,12 @@ impl BackupCatalog {
         let mut options = BackupOptions::default().no_scan(true);
         options.parent_opts.force = true;
         let repository = self.open()?.to_indexed_ids()?;
-        let snapshot = repository.archive(&options, &source, new_snapshot(&manifest.id), &[PathBuf::from("/")])?;
+        let mut snapshot = new_snapshot(&manifest.id);
+        // Otherwise restic would take a backup that was just reduced for the latest.
+        if let Ok(time) = manifest.time.parse::<jiff::Timestamp>() {
+            snapshot.time = time.to_zoned(jiff::tz::TimeZone::UTC);
+        }
+        let snapshot = repository.archive(&options, &source, snapshot, &[PathBuf::from("/")])?;
         if snapshot.summary.is_none_or(|summary| summary.total_files_processed != source.0.len() as u64) {
             return Err(Error::Damaged("the cluster's objects were not stored".into()));
         }

@@ -93,7 +93,7 @@ impl<'a> BackupCoordinator<'a> {
         for result in results.into_iter().flatten() {
             match result {
                 VolumeResult::Saved(volume) => {
-                    manifest.volumes.push(SavedVolume { time: manifest.time.clone(), ..volume })
+                    manifest.volumes.push(SavedVolume { time: manifest.time.clone(), ..volume });
                 }
                 VolumeResult::Missing(volume) => manifest.missing.push(volume),
                 VolumeResult::Deleted(volume) => manifest.skipped.push(volume),
@@ -114,6 +114,9 @@ impl<'a> BackupCoordinator<'a> {
         if let Some(last) = last.filter(|last| !last.is_complete() && Timestamp::parse(last.began()) > Some(since)) {
             manifest.first_attempt = Some(last.began().to_owned());
             for group in &order.groups {
+                if group.iter().any(|volume| last.is_saved_alone(&volume.name)) {
+                    continue;
+                }
                 let saved =
                     group.iter().map(|volume| last.volumes.iter().find(|saved| saved.name == volume.name).cloned());
                 manifest.volumes.extend(saved.collect::<Option<Vec<_>>>().unwrap_or_default());
@@ -187,7 +190,7 @@ impl<'a> BackupCoordinator<'a> {
         Ok(results)
     }
 
-    /// Finds the volumes that make a group fail, and saves the others, still at one instant.
+    /// Finds the volumes that make a group fail, and saves the others, at one instant if possible.
     async fn isolate(&self, id: &str, group: Vec<HostedVolume>) -> Result<Vec<VolumeResult>, Error> {
         let mut results = Vec::new();
         let mut healthy = Vec::new();
@@ -195,14 +198,20 @@ impl<'a> BackupCoordinator<'a> {
         for volume in group {
             match self.save_group(id, std::slice::from_ref(&volume)).await? {
                 Ok(alone) => {
-                    saved = alone;
+                    saved.extend(alone);
                     healthy.push(volume);
                 }
                 Err(reason) => results.extend(missing(&[volume], &reason)),
             }
         }
         if healthy.len() > 1 {
-            saved = self.save_group(id, &healthy).await?.unwrap_or_else(|reason| missing(&healthy, &reason));
+            match self.save_group(id, &healthy).await? {
+                Ok(together) => saved = together,
+                Err(reason) => {
+                    let reason = format!("it was not copied at the same instant as its pod's other volumes: {reason}");
+                    results.extend(missing(&healthy, &reason));
+                }
+            }
         }
         results.extend(saved);
         Ok(results)

@@ -49,7 +49,7 @@ pub use location::{RepositoryLocation, RepositorySecrets};
 pub use manifest::{BackupManifest, OmittedVolume, SavedContent, SavedVolume, choose, newest_versions};
 pub use repository::{BackupRepository, RepositoryLease};
 pub use request::request_job;
-pub use retention::{Expiry, expired, expired_forgetting, expired_overall};
+pub use retention::{Expiry, FORGET_ADVICE, expired, expired_forgetting, expired_overall};
 pub use s3::S3Location;
 pub use source::{ByteMeter, VolumeCapture};
 pub use volume::{PendingSnapshot, StartedSave, VolumeKey, VolumeRepository};

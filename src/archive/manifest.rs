@@ -1,10 +1,11 @@
 //! The record of one backup, and the rules that choose backups for a restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use shoal_model::CollectTree as _;
 use shoal_procedure::copies::DataIdentity;
 
 /// The format of the manifest and of the repository's layout that this release writes and reads.
@@ -25,6 +26,7 @@ pub struct BackupManifest {
     pub scheduled: bool,
     pub volumes: Vec<SavedVolume>,
     /// Local volumes that could not be saved. The backup is complete only if there are none.
+    /// See also [`Self::is_saved_alone`].
     pub missing: Vec<OmittedVolume>,
     /// Volumes that were not to be saved: those of other drivers, excluded ones, and those deleted during the backup.
     pub skipped: Vec<OmittedVolume>,
@@ -82,6 +84,18 @@ pub struct OmittedVolume {
 impl BackupManifest {
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
+    }
+
+    /// Whether the volume was saved, but not at the same instant as the others of its pod. It is then in both `volumes`
+    /// and `missing`, so that older releases also treat the backup as partial.
+    pub fn is_saved_alone(&self, name: &str) -> bool {
+        self.missing.iter().any(|volume| volume.name == name) && self.volumes.iter().any(|volume| volume.name == name)
+    }
+
+    /// The volumes that existed and were not excluded.
+    pub fn expected_volumes(&self) -> BTreeSet<&str> {
+        let saved = self.volumes.iter().map(|volume| volume.name.as_str());
+        saved.chain(self.missing.iter().map(|volume| volume.name.as_str())).collect_tree()
     }
 
     /// The time of the first attempt, which a backup shares with its retries.

@@ -17,12 +17,17 @@ pub struct Expiry {
     pub reduced: Vec<BackupManifest>,
 }
 
+/// How to delete the versions that retention keeps.
+pub const FORGET_ADVICE: &str = "the last version of a deleted, excluded or lost volume is kept without a time limit; \
+    `shoal backup prune` with --forget-volume deletes it for good";
+
 /// One saved version of a volume.
 struct SavedVersion<'a> {
     backup: &'a str,
     volume: &'a SavedVolume,
     /// Equal for the versions of one volume that hold the same data at different times.
     lineage: String,
+    is_saved_alone: bool,
 }
 
 /// The changes after `current` was written. `backups` is sorted by time.
@@ -95,8 +100,9 @@ fn list_versions<'a>(newest_first: &[&'a BackupManifest]) -> Vec<SavedVersion<'a
             let inherited = data.filter(|later| later.created <= time_of(volume));
             *data = volume.content.data.as_ref().or(inherited);
             let lineage = format!("{} {data:?}", volume.name);
-            if seen.insert((backup.began(), lineage.clone(), volume.content.size_bytes == 0)) {
-                versions.push(SavedVersion { backup: &backup.id, volume, lineage });
+            let is_saved_alone = backup.is_saved_alone(&volume.name);
+            if seen.insert((backup.began(), lineage.clone(), volume.content.size_bytes == 0, is_saved_alone)) {
+                versions.push(SavedVersion { backup: &backup.id, volume, lineage, is_saved_alone });
             }
         }
     }
@@ -111,16 +117,15 @@ fn needed_versions<'a>(
     current: &BackupManifest,
     keep: usize,
 ) -> BTreeSet<(&'a str, &'a str)> {
-    let saved = current.volumes.iter().map(|volume| volume.name.as_str());
-    let existing: BTreeSet<&str> =
-        saved.chain(current.missing.iter().map(|volume| volume.name.as_str())).collect_tree();
+    let existing = current.expected_volumes();
     let by_name = versions.iter().map(|version| (version.volume.name.as_str(), version));
     let (present, gone): (Vec<_>, Vec<_>) = by_name.partition(|(name, _)| existing.contains(name));
     // A disk that was lost comes back empty, or with other data under the same name. Neither supersedes the old data.
     let with_data = versions.iter().filter(|version| version.volume.content.size_bytes > 0);
     let by_data: Vec<_> = with_data.map(|version| (version.lineage.as_str(), version)).collect();
+    let consistent: Vec<_> = by_data.iter().copied().filter(|(_, version)| !version.is_saved_alone).collect();
     let mut needed = BTreeSet::new();
-    for (counted, keep) in [(present, keep), (gone, 1), (by_data, 1)] {
+    for (counted, keep) in [(present, keep), (gone, 1), (by_data, 1), (consistent, 1)] {
         let facts = counted.iter().map(|&(volume, version)| CopyFacts {
             volume,
             time: time_of(version.volume),
@@ -145,6 +150,7 @@ fn reduce(backup: &BackupManifest, needed: &BTreeSet<(&str, &str)>, forgotten: &
             rest.volumes.push(volume);
         } else {
             rest.reduced = true;
+            rest.missing.retain(|omitted| omitted.name != volume.name);
             rest.missing.push(OmittedVolume {
                 name: volume.name,
                 claim: volume.claim,
@@ -205,6 +211,7 @@ mod tests {
             ("other data after an upgrade", "a a a2", 1, "1a 2a"),
             ("retries count once", "aB aB +aB +aB", 2, "0a 3a"),
             ("volumes of one pod stay together", "&abc bc", 1, "0ab 1bc"),
+            ("saved alone after they were saved together", "&abC &aAbBC &aAbBC", 1, "0ab 2ab"),
         ] {
             let all = history(words);
             let expiry = expired_overall(&all, keep);

@@ -77,9 +77,10 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     wait_for_coverage(&a, "1 excluded from backups", 0);
     a.kubectl(&["annotate", "pvc", "data-db-0", "shoal.dev/backup-"]);
     schedule_a_backup(&a, &repository, &file(&b, "log"));
-    wait_for_coverage(&a, "1 with a recent backup", 0);
     assert_eq!(copies(&a, "live").len(), 1);
     assert_eq!(copies(&a, "backup").len(), 1);
+    manual_backup_counts(&a, &Repository { path: path("manual"), passphrase: path("passphrase") });
+    copies_need_an_administrator(&a, &path("kubeconfig"));
 
     b.kill_9();
     wait_until("b is down", PATIENCE, || a.sees_ready("b", false));
@@ -110,16 +111,42 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     assert_eq!(c.field(&format!("pv/{volume}"), ".spec.csi.volumeAttributes.node"), "c");
 }
 
-/// Keeps writing to `busy_file`, so that the node must freeze the pod and save a copy.
+/// Keeps writing to `busy_file`, so that the node must freeze the pod and save a copy. The first attempt lacks the volume.
 fn schedule_a_backup(leader: &Machine, repository: &Repository, busy_file: &Path) {
     let key = format!("--from-file=passphrase={}", repository.passphrase);
     leader.kubectl(&["create", "secret", "generic", "shoal-backup-repository", "-n=kube-system", &key]);
+    let data = busy_file.parent().expect("the volume");
+    fs::rename(data, data.with_extension("away")).expect("a rename");
     leader.shoal(&["config", "set", &format!("backup.repository={}", repository.path)]);
+    wait_for_coverage(leader, "it lacks 1 of the volumes", 0);
+    fs::rename(data.with_extension("away"), data).expect("a rename");
+    // A changed setting ends the delay before the retry.
+    leader.shoal(&["config", "set", "backup.keep=5"]);
     wait_until("the schedule takes a backup", PATIENCE, || {
         fs::write(busy_file, "row").expect("a file");
         let list = leader.try_shoal(&["backup", "list", "-o=json"])?;
         if list.contains(&format!("{}#", repository.path)) { Ok(()) } else { Err(list) }
     });
+    wait_for_coverage(leader, "1 with a recent backup", 0);
+    let backups = repository.backups(leader);
+    assert!(matches!(&*backups, [only] if only.get("firstAttempt").is_some_and(Value::is_string)), "{backups:?}");
+}
+
+fn manual_backup_counts(voter: &Machine, repository: &Repository) {
+    voter.kubectl(&["delete", "configmap", "shoal-volume-backups", "-n=kube-system"]);
+    wait_for_coverage(voter, "1 with no backup", 0);
+    repository.run(voter, &["backup", "--volumes"], &[]).expect("a backup");
+    wait_for_coverage(voter, "1 with a recent backup", 0);
+}
+
+fn copies_need_an_administrator(voter: &Machine, kubeconfig: &str) {
+    voter.kubectl(&["create", "clusterrole", "volumes", "--verb=get,list", "--resource=pv,pvc,nodes,configmaps"]);
+    voter.kubectl(&["create", "clusterrolebinding", "jane", "--clusterrole=volumes", "--user=jane"]);
+    voter.shoal(&["user", "create", "jane", "--output", kubeconfig]);
+    for [verb, flag] in [["copies", "-o=json"], ["recover", "--copy=1"]] {
+        let refusal = voter.try_shoal(&["volume", verb, "data-db-0", flag, "--kubeconfig", kubeconfig]);
+        assert!(refusal.as_ref().is_err_and(|why| why.contains("only cluster administrators")), "{refusal:?}");
+    }
 }
 
 fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Repository, table: &Path) {

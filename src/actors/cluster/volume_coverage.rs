@@ -23,6 +23,7 @@ use shoal_plan::cluster::backups::REPOSITORY_CONFIG_MAP;
 use shoal_plan::cluster::restore::mapping;
 use shoal_plan::select;
 use shoal_plan::storage::coverage::{BackupCandidate, BackupCoverage, BackupIndex, CONFIG_MAP, IndexedVolumes, KEY};
+use shoal_procedure::copies::DataIdentity;
 use shoal_store::Store;
 use shoal_view::Stored as _;
 use shoal_world::clock::Clock;
@@ -56,13 +57,19 @@ pub fn index_volumes(backups: &[BackupManifest], cluster: Option<&str>) -> Index
         for saved in &backup.volumes {
             let volume = volumes.entry(saved.name.clone()).or_default();
             volume.claim.clone_from(&saved.claim);
-            volume.backups.push((Timestamp::parse(&saved.time).unwrap_or_default(), backup.id.clone()));
+            let data = saved.content.data.as_ref().map(data_id).unwrap_or_default();
+            volume.backups.push((Timestamp::parse(&saved.time).unwrap_or_default(), backup.id.clone(), data));
         }
     }
     for volume in volumes.values_mut() {
         volume.backups.shared_sort_by(|one, other| other.cmp(one));
     }
     volumes
+}
+
+/// The text by which reports identify `data`.
+pub fn data_id(data: &DataIdentity) -> String {
+    format!("{}@{}", data.volume, data.created.0)
 }
 
 /// The same name for all spellings of a repository's location.

@@ -7,13 +7,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use reqwest::{RequestBuilder, StatusCode};
 use rustic_core::Id;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::files::MAX_FILE_BYTES;
 use shoal_model::Backoff;
 
 /// The number of attempts if the address may be wrong, or if an earlier request has already waited in vain.
 const QUICK_ATTEMPTS: u32 = 6;
+/// A failure is reported once a request has taken this long.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// The minimum time between two reports about a bucket.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum length of the server's explanation in an error, in characters.
 const MAX_REASON: usize = 200;
 /// Amazon's error codes that have a 4xx status although the same request can succeed later.
@@ -33,6 +37,7 @@ pub(crate) struct RequestRetry {
     /// The limit for all attempts of one request.
     limit: Duration,
     state: Mutex<BucketState>,
+    reported: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,7 +56,7 @@ enum AttemptError {
 
 impl RequestRetry {
     pub(crate) fn new(backoff: Backoff, limit: Duration) -> Self {
-        Self { backoff, limit, state: Mutex::new(BucketState::Unknown) }
+        Self { backoff, limit, state: Mutex::new(BucketState::Unknown), reported: Mutex::default() }
     }
 
     /// Sends an idempotent request until it succeeds and `decode` accepts the response.
@@ -61,6 +66,7 @@ impl RequestRetry {
         decode: fn(StatusCode, Bytes) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut cause = "the server did not respond".to_owned();
+        let began = Instant::now();
         let attempts = async {
             let mut failures = 0;
             loop {
@@ -78,9 +84,7 @@ impl RequestRetry {
                 if failures >= QUICK_ATTEMPTS && *self.state.lock() != BucketState::Reached {
                     return Err(error);
                 }
-                if failures == QUICK_ATTEMPTS {
-                    tracing::warn!(%error, limit = ?self.limit, "requests to the backup bucket are failing; retrying");
-                }
+                self.report(&error, began.elapsed());
                 cause = error.to_string();
                 sleep(with_jitter(delay, Id::random().as_u32())).await;
             }
@@ -90,6 +94,15 @@ impl RequestRetry {
             *self.state.lock() = BucketState::TimedOut;
             Err(io::Error::new(io::ErrorKind::TimedOut, format!("{cause} (retried for {} s)", self.limit.as_secs())))
         })
+    }
+
+    fn report(&self, error: &io::Error, waited: Duration) {
+        let mut reported = self.reported.lock();
+        if waited >= REPORT_AFTER && reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            *reported = Some(Instant::now());
+            let minutes = self.limit.saturating_sub(waited).as_secs().div_ceil(60);
+            tracing::warn!("a request to the backup bucket failed: {error}; retrying for at most {minutes} min");
+        }
     }
 
     async fn attempt(&self, request: RequestBuilder) -> Result<(StatusCode, Bytes), AttemptError> {

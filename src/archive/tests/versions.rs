@@ -3,8 +3,11 @@
 use std::fs;
 use std::sync::atomic::Ordering;
 
+use rustic_core::Credentials;
+
 use super::filling;
-use super::rig::{Rig, noise};
+use super::rig::{PASSPHRASE, Rig, noise};
+use crate::backend::ResticBackend;
 use crate::coordinator::{BackupCoordinator, BackupOrder, HostedVolume};
 use crate::manifest::{BackupManifest, newest_versions};
 use crate::retention::{expired_forgetting, expired_overall};
@@ -45,6 +48,9 @@ fn last_version_of_a_volume_survives_interrupted_pruning_until_it_is_forgotten()
     store.writes_left.store(isize::MAX, Ordering::Relaxed);
     assert!(rig.files("volumes").iter().map(|(_, size)| size).sum::<u64>() < 100_000);
     assert_eq!(rig.files("cluster/snapshots").len(), 2);
+    let catalog = ResticBackend::new(store, "cluster".into()).repository().unwrap();
+    let snapshots = catalog.open(&Credentials::password(PASSPHRASE)).unwrap().get_all_snapshots().unwrap();
+    assert!(snapshots.iter().max_by_key(|snapshot| snapshot.time.timestamp()).unwrap().tags.contains(&second.id));
     let backups = rig.repository.list().unwrap().backups;
     let (holder, _) = newest_versions(&backups, "")["lost-image"];
     assert_eq!(fs::read(rig.restore(holder, "restored").unwrap()).unwrap(), b"precious");
@@ -72,4 +78,17 @@ fn retry_saves_only_the_missing_volumes() {
     fs::write(rig.path("repo/volumes/late-image/config"), noise(1, 100)).unwrap();
     let third = retry(&rig, &[&["image"], &["late-image"]]);
     assert_eq!((third.size_bytes(), third.missing.len()), (6, 1));
+}
+
+#[test]
+fn volumes_that_fail_together_are_saved_alone_in_a_partial_backup() {
+    let rig = Rig::new();
+    fs::write(rig.path("log-image"), "log").unwrap();
+    for content in ["first", "retried"] {
+        fs::write(rig.path("image"), content).unwrap();
+        // The node of the rig saves only one volume of a job.
+        let backup = retry(&rig, &[&["image", "log-image"]]);
+        assert!(!backup.is_complete() && backup.is_saved_alone("image") && backup.is_saved_alone("log-image"));
+        assert_eq!(fs::read_to_string(rig.restore(&backup, content).unwrap()).unwrap(), content);
+    }
 }

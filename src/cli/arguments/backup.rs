@@ -56,7 +56,7 @@ pub struct BackupFlags {
     /// With --volumes or `prune`: retain this many backups and delete older ones [default: delete none]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub keep: Option<u16>,
-    /// With --volumes: if the last backup is partial, save only the volumes that it lacks
+    /// With --volumes: if the last backup is partial and began in the last 12 hours, save only the volumes that it lacks
     #[arg(long, requires = "volumes")]
     pub retry: bool,
     /// With `prune`: also delete the last versions of these PersistentVolumes from expired backups

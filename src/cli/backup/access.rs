@@ -38,7 +38,7 @@ pub(super) fn is_bucket(path: &Path) -> bool {
     path.to_str().is_some_and(|text| text.starts_with("s3:") && text.contains("//"))
 }
 
-/// Parses a repository's location and reads its secrets.
+/// Parses a repository's location and reads its secrets. From then on, the command prints the repository's warnings.
 pub(crate) fn read_repository_flags(
     location: &Path,
     passphrase_file: Option<&Path>,
@@ -65,6 +65,7 @@ pub(crate) fn read_repository_flags(
         }
         secrets.s3_credentials = Some(lines);
     }
+    crate::logging::show_repository_warnings();
     Ok((location, secrets))
 }
 

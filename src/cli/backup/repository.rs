@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::Method;
 use serde_json::{Value, json};
@@ -16,9 +17,13 @@ use crate::client::{self, Session};
 use crate::failure::{FAILED, Failure};
 use crate::get::table::ObjectTable;
 use shoal_actors::cluster::backups::volumes;
-use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume, expired_forgetting};
+use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume};
+use shoal_archive::{FORGET_ADVICE, expired_forgetting, newest_versions};
 use shoal_model::Timestamp;
 use shoal_world::clock::{Clock as _, SystemClock};
+
+/// Without a limit, a script that always passes `--retry` would save nothing new while one volume keeps failing.
+const MAX_RETRIED_AGE: Duration = Duration::from_hours(12);
 
 /// Takes a backup of the objects at `objects_path` and of the volumes.
 pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<ExitCode, Failure> {
@@ -33,8 +38,8 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
     stream.compat().read_to_end(&mut objects).await?;
     let repository = Arc::new(volumes::blocking(move || BackupRepository::open(&location, &secrets, true)).await?);
     let hosts = ApiHosts::new(&session);
-    let manifest =
-        volumes::back_up(&hosts, &repository, objects.into(), time, false, flags.retry.then_some(Timestamp(0))).await;
+    let retry_since = flags.retry.then_some(Timestamp(time.0 - MAX_RETRIED_AGE.as_micros() as i64));
+    let manifest = volumes::back_up(&hosts, &repository, objects.into(), time, false, retry_since).await;
     drop(hosts);
     let manifest = manifest.map_err(|error| Failure::from(error).context("no backup was recorded"))?;
     print_backup(flags, &manifest, &name)?;
@@ -68,6 +73,7 @@ pub(super) fn list(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Fai
     } else {
         let columns = ["ID", "TIME", "STATE", "ORIGIN", "CLUSTER", "VOLUMES", "SIZE", "ADDED"];
         print!("{}", ObjectTable::plain(&columns, listing.backups.iter().map(row).collect()).render(false));
+        print_last_versions(&listing.backups);
     }
     listing.unreadable.iter().for_each(|problem| eprintln!("warning: {problem}"));
     Ok(exit_code(!listing.unreadable.is_empty()))
@@ -129,7 +135,22 @@ fn print_kept(expiry: &Expiry) {
         }
     }
     if !expiry.reduced.is_empty() {
-        eprintln!("note: later backups lack that data; `shoal backup prune` with --forget-volume deletes it for good");
+        eprintln!("note: {FORGET_ADVICE}");
+    }
+}
+
+/// Names the volumes that the cluster of the newest backup no longer saves.
+fn print_last_versions(backups: &[BackupManifest]) {
+    let Some(newest) = backups.last() else { return };
+    let expected = newest.expected_volumes();
+    let mut versions = newest_versions(backups, &newest.cluster);
+    versions.retain(|name, _| !expected.contains(name));
+    for (backup, SavedVolume { name, claim, content, .. }) in versions.values() {
+        let size = describe_size(content.size_bytes);
+        eprintln!("note: backup {} has the last version of volume {name} ({claim}), with {size}", backup.id);
+    }
+    if !versions.is_empty() {
+        eprintln!("note: {FORGET_ADVICE}");
     }
 }
 
@@ -163,7 +184,11 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
         eprintln!("note: the data of volume {name} ({claim}) is not included: {reason}");
     }
     for OmittedVolume { name, claim, reason } in &manifest.missing {
-        eprintln!("error: volume {name} ({claim}) is missing from the backup: {reason}");
+        if manifest.is_saved_alone(name) {
+            eprintln!("error: volume {name} ({claim}) was saved, but {reason}");
+        } else {
+            eprintln!("error: volume {name} ({claim}) is missing from the backup: {reason}");
+        }
     }
     if !manifest.is_complete() {
         eprintln!("note: run the command again with --retry to save only the missing volumes");
@@ -176,7 +201,7 @@ fn to_json(manifest: &BackupManifest) -> Value {
         "id": manifest.id, "time": manifest.time, "complete": manifest.is_complete(), "scheduled": manifest.scheduled,
         "cluster": manifest.cluster, "sizeBytes": manifest.size_bytes(), "addedBytes": manifest.added_bytes(),
         "volumes": manifest.volumes, "missing": manifest.missing, "skipped": manifest.skipped,
-        "reduced": manifest.reduced,
+        "reduced": manifest.reduced, "firstAttempt": manifest.first_attempt,
     })
 }
 
@@ -187,7 +212,7 @@ fn row(manifest: &BackupManifest) -> Vec<String> {
         state(manifest).to_owned(),
         if manifest.scheduled { "scheduled" } else { "manual" }.to_owned(),
         manifest.cluster.chars().take(8).collect(),
-        format!("{}/{}", manifest.volumes.len(), manifest.volumes.len() + manifest.missing.len()),
+        format!("{}/{}", manifest.volumes.len(), manifest.expected_volumes().len()),
         format_size(manifest.size_bytes()),
         format_size(manifest.added_bytes()),
     ]

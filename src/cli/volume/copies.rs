@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::backup_record;
-use super::listing::{CopySources, ListedCopy};
+use super::listing::{CopySources, ListedCopy, with_other_data_in_backups};
 use crate::actors::QUORUM;
 use crate::arguments::volume::{VolumeCopiesFlags, VolumeRecoverFlags};
 use crate::backup::access::{ApiHosts, read_repository_flags};
@@ -71,6 +71,7 @@ pub(super) async fn run(session: &Session, flags: &VolumeCopiesFlags, filter: &C
     });
     let (items, others): (Vec<_>, Vec<_>) =
         sources.list().into_iter().partition(|copy| filter.matches(&copy.claim, &copy.volume));
+    let unsaved = with_other_data_in_backups(&items);
     if flags.output.is_some() {
         let names: Vec<_> = missing.keys().collect();
         let output = json!({ "items": items, "unreachable": unreachable, "missing": names });
@@ -86,6 +87,9 @@ pub(super) async fn run(session: &Session, flags: &VolumeCopiesFlags, filter: &C
     }
     for (name, volume) in missing {
         eprintln!("warning: the data of volume {name} ({}) is missing from its node", claim_of(volume));
+    }
+    for name in unsaved {
+        eprintln!("warning: all backups of volume {name} are of other data than it has now; take a new backup");
     }
     if others.iter().any(|copy| copy.claim.is_empty()) {
         eprintln!("note: some data belongs to no known claim; `shoal volume copies -A` lists it");
@@ -106,6 +110,12 @@ pub(super) async fn recover(session: &Session, volume: &Value, flags: &VolumeRec
     };
     let cause = match send_job(session, &node, &job).await {
         Ok(JobOutcome::Recovered(previous)) => {
+            // The job may have waited for others on its node.
+            if ApiHosts::new(session).locate(name).await.is_ok_and(|current| current.as_ref() != Some(&node)) {
+                return Err(Failure::new(format!(
+                    "volume {name} was moved or deleted during the recovery; `shoal volume copies` shows where its data is"
+                )));
+            }
             println!("volume {name} now has the data of copy {}; {}", flags.copy, printable(&previous));
             return Ok(());
         }

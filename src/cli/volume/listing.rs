@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-use shoal_actors::cluster::volume_coverage::claim_of;
+use shoal_actors::cluster::volume_coverage::{claim_of, data_id};
 use shoal_kube::json::text;
 use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_plan::cluster::restore::mapping;
@@ -58,12 +58,13 @@ impl CopySources<'_> {
         }
         for (location, volumes) in &self.index.repositories {
             for (name, volume) in volumes {
-                copies.extend(volume.backups.iter().map(|(time, id)| ListedCopy {
+                copies.extend(volume.backups.iter().map(|(time, id, data_id)| ListedCopy {
                     kind: "backup",
                     claim: volume.claim.clone(),
                     volume: name.clone(),
                     location: location.clone(),
                     name: id.clone(),
+                    data_id: data_id.clone(),
                     time: Some(time.rfc3339()),
                     ..ListedCopy::default()
                 }));
@@ -119,7 +120,7 @@ impl CopySources<'_> {
             node: node.to_owned(),
             location: copy.path.clone(),
             name: of_content("/spec/volumeSnapshotRef/name", &copy.id),
-            data_id: format!("{}@{}", copy.data.volume, copy.data.created.0),
+            data_id: data_id(&copy.data),
             time: (copy.time.0 > 0).then(|| copy.time.rfc3339()),
             replaced: copy.place == CopyPlace::Replaced,
             orphaned,
@@ -133,6 +134,19 @@ impl ListedCopy {
     }
 }
 
+/// The volumes that have backups, but none of their live data. A backup without an identity may be of any data.
+pub(super) fn with_other_data_in_backups(copies: &[ListedCopy]) -> Vec<String> {
+    let mut saved: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for copy in copies.iter().filter(|copy| copy.kind == "backup") {
+        saved.entry(&copy.volume).or_default().push(&copy.data_id);
+    }
+    let is_unsaved = |copy: &ListedCopy| {
+        saved.get(copy.volume.as_str()).is_some_and(|ids| ids.iter().all(|id| !id.is_empty() && *id != copy.data_id))
+    };
+    let unsaved = copies.iter().filter(|copy| copy.kind == "live" && !copy.orphaned && is_unsaved(copy));
+    unsaved.map(|copy| copy.volume.clone()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -141,6 +155,15 @@ mod tests {
     use shoal_model::Timestamp;
     use shoal_plan::storage::coverage::IndexedVolume;
     use shoal_plan::storage::local::PROVISIONER;
+
+    #[test]
+    fn backups_of_other_data_under_the_same_name_are_reported() {
+        let copy = |kind: &'static str, data: &str| ListedCopy { kind, data_id: data.into(), ..ListedCopy::default() };
+        for (saved, reported) in [(vec![], 0), (vec!["old"], 1), (vec!["old", "new"], 0), (vec!["old", ""], 0)] {
+            let copies: Vec<_> = saved.iter().map(|data| copy("backup", data)).chain([copy("live", "new")]).collect();
+            assert_eq!(with_other_data_in_backups(&copies).len(), reported, "{saved:?}");
+        }
+    }
 
     #[test]
     fn volume_copies_are_attributed_or_orphaned() {
@@ -158,7 +181,8 @@ mod tests {
             snapshots: [("u", &snapshot)].into(),
             ..CopySources::default()
         };
-        let saved = IndexedVolume { claim: "shop/old".into(), backups: vec![(Timestamp(1), "b1".into())] };
+        let saved =
+            IndexedVolume { claim: "shop/old".into(), backups: vec![(Timestamp(1), "b1".into(), String::new())] };
         sources.index.repositories.insert("/backups".into(), [("deleted".into(), saved)].into());
         for (node, place, name, id, expected) in [
             ("a", CopyPlace::Live, "bound", "", ("live", "shop/db", false)),

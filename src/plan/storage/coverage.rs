@@ -42,8 +42,8 @@ pub struct BackupIndex {
 pub struct IndexedVolume {
     /// `NAMESPACE/NAME`; empty if the volume had no PersistentVolumeClaim.
     pub claim: String,
-    /// The time of the data and the ID of the backup, newest first.
-    pub backups: Vec<(Timestamp, String)>,
+    /// The time of the data, the ID of the backup, and the identity of the data or an empty text. Newest first.
+    pub backups: Vec<(Timestamp, String, String)>,
 }
 
 /// A local volume that has data.
@@ -123,7 +123,7 @@ impl BackupIndex {
         };
         for BackupCandidate { volume, claim, created, is_excluded } in candidates {
             let saved = self.repositories.values().filter_map(|volumes| volumes.get(&volume));
-            let times: Vec<Timestamp> = saved.flat_map(|saved| &saved.backups).map(|(time, _)| *time).collect();
+            let times: Vec<Timestamp> = saved.flat_map(|saved| &saved.backups).map(|(time, ..)| *time).collect();
             coverage.excluded += usize::from(is_excluded);
             if is_excluded || times.iter().copied().any(is_recent) {
                 continue;
@@ -167,7 +167,10 @@ mod tests {
     }
 
     fn saved(hours: &[i64]) -> IndexedVolume {
-        IndexedVolume { claim: "c".repeat(200), backups: hours.iter().map(|at| (hour(*at), "id".into())).collect() }
+        IndexedVolume {
+            claim: "c".repeat(200),
+            backups: hours.iter().map(|at| (hour(*at), "id".into(), String::new())).collect(),
+        }
     }
 
     fn updated(index: BackupIndex, repository: &str, volumes: IndexedVolumes) -> BackupIndex {

@@ -13,7 +13,7 @@ use crate::cluster::cluster_config::ClusterConfig;
 use crate::cluster::replica_writes::ReplicaWriter;
 use crate::cluster::{volume_coverage, volume_jobs};
 use crate::settings::{BackupSettings, LiveSettings};
-use shoal_archive::{BackupManifest, BackupRepository, Error, JobStream};
+use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, FORGET_ADVICE, JobStream};
 use shoal_archive::{RepositoryLocation, RepositorySecrets, VolumeHosts};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -170,8 +170,9 @@ impl RepositorySchedule<'_> {
     }
 
     async fn prune(&self, repository: Arc<BackupRepository>, current: BackupManifest) -> Result<(), Status> {
-        match volumes::prune(repository, current, self.settings.keep).await {
+        match volumes::prune(repository, current.clone(), self.settings.keep).await {
             Ok(expiry) => {
+                self.report_last_versions(&expiry, &current).await;
                 let expired = expiry.deleted.iter().chain(expiry.reduced.iter().map(|backup| &backup.id));
                 let paths: Vec<String> = expired.map(|id| self.path_of(id)).collect();
                 self.record(|history| history.files.retain(|backup| !paths.contains(&backup.path))).await
@@ -183,6 +184,14 @@ impl RepositorySchedule<'_> {
                 Ok(())
             }
         }
+    }
+
+    async fn report_last_versions(&self, expiry: &Expiry, current: &BackupManifest) {
+        let expected = current.expected_volumes();
+        let kept: Vec<_> = expiry.reduced.iter().flat_map(|backup| &backup.volumes).collect();
+        let Some(gone) = kept.into_iter().find(|volume| !expected.contains(volume.name.as_str())) else { return };
+        let message = format!("expired backups keep volumes such as {} ({}): {FORGET_ADVICE}", gone.name, gone.claim);
+        self.writer.record_event(false, "BackupVolumesKept", message).await;
     }
 
     async fn fail(&mut self, retry: Backoff, cause: &str) -> Result<(), Status> {

@@ -13,10 +13,6 @@ pub(super) async fn run(
     entry: i64,
     request: TrashRequest,
 ) -> Result<String, Box<dyn Error + Send + Sync>> {
-    // The volume may have moved or been deleted since the client read it.
-    if !local.path(volume)?.try_exists()? {
-        return Err("the volume has no data on this node".into());
-    }
     match local.recover(volume, TrashSelector::Entry(entry), request).await? {
         None => Err(format!("the node's trash has no copy {entry} of this volume; see `shoal volume copies`").into()),
         Some(Replacement::Nothing) => Ok("no data was replaced".into()),
