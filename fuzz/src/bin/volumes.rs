@@ -44,6 +44,7 @@ shoal_fuzz::entry_points!(
     bucket => [LISTING, "<Error><Code>NoSuchBucket</Code><Message>a</Message></Error>"],
     repository::list => [repository::cluster_seed()],
     repository::restore => [repository::volume_seed()],
+    repository::save_again => [repository::volume_seed()],
 );
 
 /// Builds a volume and runs each walk over it.

@@ -71,7 +71,28 @@ pub fn restore(bytes: &[u8]) {
     });
 }
 
-/// Saves the volume at `path` to a new repository in `directory`.
+/// Saves a volume to a repository whose previous backup is the input.
+pub fn save_again(bytes: &[u8]) {
+    in_empty_directory(|directory| {
+        // Only compressed trees are read, and a mutation of compressed data rarely reaches the JSON.
+        let mut remaining = bytes;
+        let mut parts = [(); 5].map(|()| next_part(&mut remaining).to_vec());
+        for tree in parts.iter_mut().skip(3).filter(|tree| tree.starts_with(b"{")) {
+            *tree = zstd::bulk::compress(tree, 1).expect("zstd is available");
+        }
+        let input = [parts.join(SEPARATOR), remaining.to_vec()].join(SEPARATOR);
+        if write(&directory.join("volumes/a"), &input).is_none() {
+            return;
+        }
+        let root = directory.join("volume");
+        std::fs::create_dir_all(root.join("d/d")).expect("the tmpfs is writable");
+        std::fs::write(root.join("a"), "aa").expect("the tmpfs is writable");
+        let result = save(directory, &root);
+        assert!(result.is_ok() || bytes != volume_seed(), "the seed was rejected: {result:?}");
+    });
+}
+
+/// Saves the volume at `path` to the repository in `directory`.
 pub fn save(directory: &Path, path: &Path) -> Result<(), Error> {
     put(directory, "volumes/a/config", encrypt(config().as_bytes()));
     let meter: ByteMeter = Arc::new(|_| Ok(()));
@@ -155,8 +176,15 @@ fn seed(first: serde_json::Value, second: serde_json::Value) -> Vec<u8> {
     let length = encrypt(&data).len();
     let alias = json!({ "id": id(99), "type": "data", "offset": 0, "length": length, "uncompressed_length": 1 });
     let index = json!({ "packs": [{ "id": id(3), "blobs": [alias] }] });
-    let documents = [snapshot, index, first, second].map(|document| document.to_string().into_bytes());
+    let documents = [snapshot, index, first, second].map(|document| encode(&document).into_bytes());
     [config().into_bytes(), documents.join(SEPARATOR), data].join(SEPARATOR)
+}
+
+/// A tree has each entry on its own line, as in a volume's backup.
+fn encode(document: &serde_json::Value) -> String {
+    let Some(nodes) = document.get("nodes").and_then(serde_json::Value::as_array) else { return document.to_string() };
+    let lines: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+    format!("{{\"nodes\":[\n{}\n]}}\n", lines.join("\n,"))
 }
 
 /// A valid input for [`list`].
@@ -170,13 +198,14 @@ pub fn cluster_seed() -> Vec<u8> {
     [key_and_lock.to_vec(), seed(root, json!(manifest))].join(SEPARATOR)
 }
 
-/// A valid input for [`restore`].
+/// A valid input for [`restore`] and [`save_again`].
 pub fn volume_seed() -> Vec<u8> {
     let entries = json!({ "nodes": [
         { "name": "a", "type": "file", "content": [id(3), id(99)], "size": 2, "links": 2, "inode": 1, "mode": 420 },
         { "name": "b\\xff", "type": "file", "links": 2, "inode": 1, "uid": 0, "mtime": "2026-01-01T00:00:00Z" },
         { "name": "c", "type": "symlink", "linktarget": "../a" },
         { "name": "d", "type": "fifo", "extended_attributes": [{ "name": "security.selinux", "value": "YQ==" }] },
+        { "name": "e", "type": "file", "group": "reserved:0-1,4096-8192" },
     ] });
     seed(json!({ "nodes": [{ "name": "volume", "type": "dir", "subtree": id(2) }] }), entries)
 }
