@@ -70,7 +70,7 @@ impl ChosenBackup {
                 taken.entry(&backup.id).or_default().push(volume);
             }
         }
-        for claims in mixed_groups(&listing.backups, &manifest) {
+        for claims in mixed_groups(&listing.backups, &manifest).iter().filter(|claims| flags.includes(claims)) {
             let note =
                 format!("the volumes of {claims} share a pod, but their selected versions are of different times");
             notes.insert(0, note);
@@ -116,12 +116,15 @@ fn elsewhere<'a>(backups: &'a [BackupManifest], base: &BackupManifest, saved: &V
     by_claim.into_values().collect()
 }
 
-/// The claims of each pod whose versions in `selection` are not together in any backup.
+/// The claims of each pod whose versions in `selection` were not saved at one instant.
 fn mixed_groups(backups: &[BackupManifest], selection: &BackupManifest) -> BTreeSet<String> {
     let mut mixed = BTreeSet::new();
     for group in &selection.groups {
         let selected: Vec<_> = selection.volumes.iter().filter(|volume| group.contains(&volume.name)).collect();
-        if !backups.iter().any(|backup| selected.iter().all(|volume| has_version(backup, volume))) {
+        let has_all = |backup: &BackupManifest| {
+            selected.iter().all(|volume| has_version(backup, volume) && !backup.is_saved_alone(&volume.name))
+        };
+        if selected.len() > 1 && !backups.iter().any(has_all) {
             mixed.insert(selected.iter().map(|volume| volume.claim.as_str()).collect::<Vec<_>>().join(" and "));
         }
     }
@@ -222,8 +225,11 @@ mod tests {
 
     #[test]
     fn versions_of_one_pod_from_different_instants_are_reported() {
-        let backups = [backup("1", "a1=x b1=x c1=x"), backup("2", "a1=y b1=x"), backup("3", "a1=z b1=z")];
-        for (versions, expected) in [("a1=y b1=x", ""), ("a1=z b1=z c1=x", ""), ("a1=z b1=x", "a and b")] {
+        let mut backups = ["a1=x b1=x c1=x", "a1=y b1=x", "a1=z b1=z"].map(|volumes| backup("1", volumes));
+        backups[0].missing.push(OmittedVolume { name: "a1".into(), ..OmittedVolume::default() });
+        for (versions, expected) in
+            [("a1=y b1=x", ""), ("a1=z b1=z c1=x", ""), ("a1=z b1=x", "a and b"), ("a1=x b1=x", "a and b")]
+        {
             let selection = BackupManifest { groups: vec![vec!["a1".into(), "b1".into()]; 2], ..backup("1", versions) };
             assert_eq!(mixed_groups(&backups, &selection).into_iter().collect::<String>(), expected);
         }
