@@ -49,11 +49,7 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
     a.shoal(&["config", "set", "control.restart_grace", "200s"]);
     wait_healthy(&a);
     refused(&a, &[text(&crashing), "--health-timeout", "4m"], "raise `control.restart_grace` to 270s");
-
-    upgrade(&b, &[text(&crashing), "--dry-run"]).expect("it crashes only as a node");
-    assert!(status(&b).expect("a status")["operation"].is_null());
-    let tested = Path::new("upgrade").join(checksum(&crashing)).join("shoal");
-    assert!([&a, &b, &c, &worker].iter().all(|machine| machine.data.join(&tested).is_symlink()), "it is deleted");
+    dry_run_leaves_nothing(&b, &crashing, &[&a, &b, &c, &worker]);
 
     let clients = Clients::start(&[&a, &b, &c]);
     // The copy is large, so only the worker has to fetch it.
@@ -84,6 +80,15 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
         assert!(delivered.is_symlink(), "{} has deleted the new binary", machine.name);
     }
     clients.judge();
+}
+
+fn dry_run_leaves_nothing(api: &Machine, binary: &Path, machines: &[&Machine]) {
+    upgrade(api, &[text(binary), "--dry-run"]).expect("it crashes only as a node");
+    assert!(status(api).expect("a status")["operation"].is_null());
+    let delivered = Path::new("upgrade").join(checksum(binary)).join("shoal");
+    for machine in machines {
+        assert!(machine.data.join(&delivered).is_symlink(), "{} has deleted the binary", machine.name);
+    }
 }
 
 #[test]
