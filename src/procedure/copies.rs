@@ -66,25 +66,29 @@ pub enum TrashSelector {
     Last,
     /// The deletion between two revisions, inclusive: those of the deletions of the claim and of its PersistentVolume.
     Between(u64, u64),
+    /// The same if the claim was deleted again, with an instant between the deletions. Older releases record only times.
+    Earlier(u64, u64, Timestamp),
     /// The entry with this [`NodeCopy::id`], which is the time at which it entered the trash.
     Entry(i64),
-}
-
-impl CopyLabel {
-    /// Whether the copy may be the one that `origin` produced.
-    pub fn may_be_from(&self, origin: &str) -> bool {
-        self.origin.is_empty() || self.origin == origin
-    }
 }
 
 impl TrashSelector {
     /// Reads a volume's name that is followed by a displayed selector.
     pub fn parse(source: &str) -> Option<Self> {
         let Some((_, selector)) = source.split_once('@') else { return Some(Self::Last) };
-        Some(match selector.split_once('-') {
-            Some((first, last)) => Self::Between(first.parse().ok()?, last.parse().ok()?),
-            None => Self::Entry(selector.parse().ok()?),
+        let Some((first, rest)) = selector.split_once('-') else { return selector.parse().ok().map(Self::Entry) };
+        Some(match rest.split_once('-') {
+            Some((last, time)) => Self::Earlier(first.parse().ok()?, last.parse().ok()?, Timestamp(time.parse().ok()?)),
+            None => Self::Between(first.parse().ok()?, rest.parse().ok()?),
         })
+    }
+
+    /// The first and the last revision of the selected deletion, if the selector has them.
+    pub fn revisions(self) -> Option<(u64, u64)> {
+        match self {
+            Self::Between(first, last) | Self::Earlier(first, last, _) => Some((first, last)),
+            Self::Last | Self::Entry(_) => None,
+        }
     }
 }
 
@@ -93,6 +97,7 @@ impl fmt::Display for TrashSelector {
         match self {
             Self::Last => Ok(()),
             Self::Between(first, last) => write!(formatter, "@{first}-{last}"),
+            Self::Earlier(first, last, time) => write!(formatter, "@{first}-{last}-{}", time.0),
             Self::Entry(id) => write!(formatter, "@{id}"),
         }
     }

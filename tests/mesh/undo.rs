@@ -75,4 +75,11 @@ fn undo_survives_the_leader_and_waits_for_the_worker_with_the_data() {
     c.shoal(&["undo", "namespace/shop"]);
     has_started(&c, 2);
     assert_eq!(fs::read_dir(w.data.join("volumes/.trash")).unwrap().count(), 0);
+
+    c.shoal(&["config", "set", "undo.max_volume_bytes", "1Ki"]);
+    c.kubectl(&["delete", "namespace", "shop", "--wait=false"]);
+    wait_until("the worker reports that its trash is too small", PATIENCE, || {
+        let events = c.try_kubectl(&["get", "events", "-A", "--field-selector=reason=VolumeTrashEvicted"])?;
+        if events.contains("claim shop/data") { Ok(()) } else { Err(events) }
+    });
 }

@@ -176,7 +176,10 @@ impl SnapshotAgent {
         let stage = async {
             match local::source(object) {
                 // Only the report is missing.
-                _ if path.exists() => volumes.remove(&staged).await,
+                Some((_, source)) if path.exists() => {
+                    self.snapshots.check_filled(&volume, source).await?;
+                    volumes.remove(&staged).await
+                }
                 Some((FROM_SNAPSHOT, id)) => self.snapshots.stage_restore(id, &volume).await.map(drop),
                 source => self.stage_clone(object, source.unwrap_or_default().1, &volume).await,
             }

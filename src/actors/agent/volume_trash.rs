@@ -1,13 +1,15 @@
 //! Moves deleted local volumes into the node's trash, and back for `shoal undo`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
 
 use super::mounter::{self, VolumeServices};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, Scope};
+use shoal_model::{Backoff, ObjectKey, Scope};
 use shoal_plan::storage::VolumeFacts;
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_plan::storage::moves::ActiveMove;
@@ -19,7 +21,8 @@ use shoal_runtime::Error;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume, Replacement, TrashRequest};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// An attempt that the trash refuses for lack of space has measured the whole volume.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(2));
 
 /// Deletes a released volume. Its data goes to the trash if that is enabled and the disk has space.
 pub(super) async fn delete(parts: &VolumeServices, volume: &Object, source: &NodeVolume) -> Result<(), Error> {
@@ -42,7 +45,10 @@ pub(super) async fn run(parts: VolumeServices, volumes: Arc<LocalVolumes>) {
     let scope = Scope::resource(id::PERSISTENT_VOLUMES, None);
     let mut watcher = Watcher::new(parts.objects.clone(), scope.clone());
     let mut due: BTreeSet<ObjectKey> = BTreeSet::new();
+    // For each volume whose last attempt has failed: the delay before the next one, and its time.
+    let mut retries: BTreeMap<ObjectKey, (Duration, Instant)> = BTreeMap::new();
     loop {
+        let retry_at = retries.values().map(|(_, at)| *at).min();
         tokio::select! {
             biased;
             event = watcher.next() => match event {
@@ -52,12 +58,16 @@ pub(super) async fn run(parts: VolumeServices, volumes: Arc<LocalVolumes>) {
                 }
             },
             messages = volumes.trash().evictions() => report_evictions(&parts, messages).await,
-            () = tokio::time::sleep(RETRY_INTERVAL), if !due.is_empty() => {}
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
         }
+        due.extend(retries.iter().filter(|(_, (_, at))| *at <= Instant::now()).map(|(key, _)| key.clone()));
         for key in std::mem::take(&mut due) {
+            let waited = retries.remove(&key).map_or(Duration::ZERO, |(delay, _)| delay);
             if let Err(error) = Box::pin(restore(&parts, &volumes, &key)).await {
                 tracing::warn!(volume = %key.name, %error, "failed to restore a volume from the trash; retrying");
-                due.insert(key);
+                let delay =
+                    if matches!(error, Error::Busy(_)) { RETRY_BACKOFF.first } else { RETRY_BACKOFF.after(waited) };
+                retries.insert(key, (delay, Instant::now() + delay));
             }
         }
     }

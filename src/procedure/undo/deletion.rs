@@ -30,8 +30,8 @@ pub struct DeletedMember {
     pub relation: MemberRelation,
     /// For a claim: the deletion of the PersistentVolume that was bound to it.
     pub volume: Option<HistoryEntry>,
-    /// For a claim that returned after this deletion: the revision of its next one.
-    pub deleted_again: Option<u64>,
+    /// For a claim that returned after this deletion: the revision and the time of its next one.
+    pub deleted_again: Option<(u64, Timestamp)>,
 }
 
 /// Why an object is in a [`DeletedGroup`].
@@ -109,13 +109,23 @@ impl DeletedMember {
     pub fn trash_source(&self) -> String {
         // A user can request the deletion of a PersistentVolume before its node moves the data.
         let reclaimed = self.volume.as_ref().filter(|volume| volume.facts().cause == DeletionCause::Owner);
-        let last = reclaimed.map(|volume| volume.revision).or(self.deleted_again).unwrap_or(u64::MAX);
-        format!("{FROM_TRASH}:{}{}", self.entry.facts().volume_name, TrashSelector::Between(self.entry.revision, last))
+        let last = reclaimed.map(|volume| volume.revision);
+        let selector = match self.deleted_again {
+            Some((revision, time)) => {
+                // The middle tolerates the largest error of the node's clock.
+                let between = reclaimed.unwrap_or(&self.entry).time.0.midpoint(time.0);
+                TrashSelector::Earlier(self.entry.revision, last.unwrap_or(revision), Timestamp(between))
+            }
+            None => TrashSelector::Between(self.entry.revision, last.unwrap_or(u64::MAX)),
+        };
+        format!("{FROM_TRASH}:{}{selector}", self.entry.facts().volume_name)
     }
 
     /// Whether `source` is a result of [`Self::trash_source`].
     pub fn is_named_by(&self, source: &str) -> bool {
-        matches!(TrashSelector::parse(source), Some(TrashSelector::Between(first, _)) if first == self.entry.revision)
+        TrashSelector::parse(source)
+            .and_then(TrashSelector::revisions)
+            .is_some_and(|(first, _)| first == self.entry.revision)
     }
 }
 
@@ -143,8 +153,8 @@ pub fn with_volumes<'a>(
 /// `related` are all deletions of the claim and of its volumes. A claim keeps its UID through an undo and a restore.
 fn pair_with_volume(entry: &HistoryEntry, relation: MemberRelation, related: &[&HistoryEntry]) -> DeletedMember {
     let later = related.iter().filter(|other| other.is(CLAIMS) && other.revision > entry.revision);
-    let deleted_again = later.map(|other| other.revision).min();
-    let window = entry.revision..deleted_again.unwrap_or(u64::MAX);
+    let deleted_again = later.map(|other| (other.revision, other.time)).min();
+    let window = entry.revision..deleted_again.map_or(u64::MAX, |(revision, _)| revision);
     let volumes =
         related.iter().copied().filter(|other| other.is(VOLUMES) && *other.key.name == *entry.facts().volume_name);
     let following = volumes.clone().filter(|volume| window.contains(&volume.revision));

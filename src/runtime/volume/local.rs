@@ -20,6 +20,7 @@ pub(super) mod snapshots;
 mod tests;
 pub(super) mod trash;
 mod trash_entry;
+mod unfinished;
 
 use std::fs;
 use std::io;

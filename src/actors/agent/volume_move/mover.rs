@@ -91,7 +91,8 @@ impl VolumeMover {
                 let _lock = mounter::exclusive(&self.parts, volume).await?;
                 marker::install(&self.local, volume).await
             }
-            NodeMoveTask::ReportInstalled if self.has_moved_data(state).await? => {
+            // Other data under the volume's name, such as a restored backup, must not make the source delete its own.
+            NodeMoveTask::ReportInstalled if self.local.has_data_from(volume, &state.origin()).await? => {
                 self.report(state, MoveProgress::Installed).await
             }
             NodeMoveTask::ReportInstalled => {
@@ -108,12 +109,6 @@ impl VolumeMover {
                 marker::remove(&self.local, &volume.handle).await
             }
         }
-    }
-
-    /// Other data under the volume's name, such as a restored backup, must not make the source delete its own.
-    async fn has_moved_data(&self, state: &MovingVolume) -> Result<bool, Error> {
-        let label = self.local.label(&self.local.path(&state.volume)?).await?;
-        Ok(label.is_some_and(|label| label.may_be_from(&state.origin())))
     }
 
     pub async fn has_data(&self, volume: &NodeVolume) -> Result<bool, Error> {

@@ -19,9 +19,11 @@ fn reclaimed(revision: u64) -> HistoryEntry {
 #[test]
 fn undo_names_the_trash_entry_of_its_own_deletion() {
     let request = |revision| claim(revision, DeletionCause::Request);
-    let deletions = [request(1), reclaimed(4), request(7), reclaimed(9), request(12)];
+    let mut deletions = [request(1), reclaimed(4), request(7), reclaimed(9), request(12)];
+    deletions[4].time.0 = 40;
     let member = |index: usize| DeletedGroup::collect(&deletions[index], &deletions).members()[0].clone();
-    assert_eq!([member(0).trash_source(), member(2).trash_source()], ["trash:pv@1-4", "trash:pv@7-9"]);
+    assert_eq!([member(0).trash_source(), member(2).trash_source()], ["trash:pv@1-4-0", "trash:pv@7-9-20"]);
+    assert!(member(2).is_named_by("trash:pv@7-9-20") && !member(0).is_named_by("trash:pv@7-9-20"));
     assert_eq!(member(4).volume, None);
 }
 

@@ -75,7 +75,7 @@ pub struct LocalVolumes {
     /// By volume name. The driver holds one for each call, so no pod gets or releases a volume whose lock is held.
     pub(super) locks: NamedLocks,
     /// By the path of a copy: a cancelled copy is still cleaning up when its caller tries again. Taken before `locks`.
-    copy_locks: NamedLocks,
+    pub(super) copy_locks: NamedLocks,
     settings: CopySettings,
     gate: FreezeGate,
     trash: VolumeTrash,
@@ -165,6 +165,7 @@ impl LocalVolumes {
 
     /// Releases the trash until more than `bytes` are spare, unless they would not fit anyway. Returns whether it had data.
     pub fn release_trash_for(&self, bytes: u64) -> io::Result<bool> {
+        self.release_unfinished_for(bytes);
         self.release_trash(bytes, true)
     }
 
@@ -183,6 +184,7 @@ impl LocalVolumes {
 
     /// Fails with `StorageFull` unless more than `bytes` are spare, after releasing the trash if that helps.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
+        self.release_unfinished_for(bytes);
         // The trash is not given up for a copy that would be refused anyway.
         if bytes >= self.spare_bytes()? && (bytes == 0 || bytes < self.spare_bytes_with(self.trash.bytes()?)?) {
             // The restore of one volume must not delete the data that the restore of another has just replaced.
@@ -230,8 +232,8 @@ impl LocalVolumes {
             let volumes: Vec<_> = copies.iter().map(|(volume, _)| volume).collect();
             this.copy_with(&pairs, &omitted, is_cancelled, |passes| {
                 let copy = match passes.copy_ahead(&|| this.flush(&volumes))? {
-                    // Only a freeze leaves the journal in a mounted image clean.
-                    Some(taken_at) if !volumes.iter().copied().any(Self::is_image) => {
+                    // The file system in a mounted image was flushed. The first mount of its copy replays the journal.
+                    Some(taken_at) if passes.has_same_sources()? => {
                         ConsistentCopy { total_bytes: passes.total_bytes(), frozen_for: Duration::ZERO, taken_at }
                     }
                     _ => this.last_pass(&volumes, passes)?,
@@ -292,7 +294,7 @@ impl LocalVolumes {
             if from.try_exists()? || !path.try_exists()? {
                 Self::prepare_install(&volume, &from, syncs)?;
                 move_data(&from, &path, label::read(&from)?)?;
-            } else if label::is_for_other_data(&from, &path)? {
+            } else if label::is_for_other_data(&from, &path)? && label::has_origin(&path)? {
                 return Err(io::Error::other(format!("the copy is missing, and {} holds other data", path.display())));
             }
             label::remove(&from)?;
@@ -325,6 +327,12 @@ impl LocalVolumes {
     pub async fn label(self: &Arc<Self>, path: &Path) -> Result<Option<CopyLabel>, Error> {
         let path = path.to_owned();
         self.run(move |_, _| label::read(&path)).await
+    }
+
+    /// Whether the volume has the copy that `origin` produced. Data without a label, as of older releases, is trusted.
+    pub async fn has_data_from(self: &Arc<Self>, volume: &NodeVolume, origin: &str) -> Result<bool, Error> {
+        let found = self.label(&self.path(volume)?).await?;
+        Ok(found.is_some_and(|found| found.origin.is_empty() || found.origin == origin))
     }
 
     /// Records which data is at `path`. The label follows the data into a volume and into the trash.
@@ -376,7 +384,8 @@ impl LocalVolumes {
     ) -> io::Result<T> {
         let _copies = self.lock_copies(pairs.iter().map(|(_, target)| target));
         let check_space = |bytes| self.check_space(bytes);
-        let mut passes = CopyPasses::open(pairs, omitted, &check_space, is_cancelled)?;
+        let spare_bytes = || self.spare_bytes();
+        let mut passes = CopyPasses::open(pairs, omitted, &check_space, &spare_bytes, is_cancelled)?;
         let copied = steps(&mut passes).and_then(|result| passes.sync().map(|()| result));
         drop(passes);
         if copied.is_err() {

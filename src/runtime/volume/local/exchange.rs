@@ -1,5 +1,6 @@
 //! Moves data between volumes and the trash: deletion, replacement, recovery and purging.
 
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -78,7 +79,17 @@ impl LocalVolumes {
                 tracing::warn!(volume = volume.handle, %error, "failed to update the trash");
             }
             if is_wanted {
+                this.check_unused(volume, path)?;
                 this.trash().report_eviction(&volume.handle, &request.claim, "the node's disk is almost full");
+                // An interrupted deletion in place frees space, and its repetition would keep the rest as if it were whole.
+                let incomplete = TrashEntry::read(slot.base_at(deleted_at))?;
+                if this
+                    .area(TRASH_AREA)
+                    .and_then(|_| label::move_data(path, &incomplete.data_path(is_image), None))
+                    .is_ok()
+                {
+                    incomplete.discard()?;
+                }
             }
             Ok(slot)
         })
@@ -136,7 +147,7 @@ impl LocalVolumes {
         let paths = volumes.iter().map(|volume| self.path(volume)).collect::<Result<Vec<_>, Error>>()?;
         self.run(move |this, _| {
             let mut sizes = Vec::new();
-            for path in &paths {
+            for path in paths.iter().filter(|path| !is_empty_directory(path)) {
                 sizes.extend(unless_missing(shoal_transfer::used_bytes(path))?);
             }
             Ok(sizes.is_empty() || this.can_keep(&sizes)?)
@@ -168,7 +179,9 @@ impl LocalVolumes {
             entry.measure();
             sizes.push(entry.bytes());
         }
-        let cause = DeletionCause::Replaced { fits_trash: self.can_keep(&sizes)?, accepts_loss: request.accepts_loss };
+        let is_empty = is_empty_directory(&path);
+        let accepts_loss = request.accepts_loss || is_empty;
+        let cause = DeletionCause::Replaced { fits_trash: self.can_keep(&sizes)?, accepts_loss };
         let disposal = cause.disposal().ok_or_else(|| io::Error::other(NO_SPACE))?;
         self.area(TRASH_AREA)?;
         let note = TrashNote {
@@ -189,7 +202,7 @@ impl LocalVolumes {
         if disposal == Disposal::Trash {
             return Ok(Replacement::Trashed(deleted_at.0));
         }
-        old.discard().map(|()| Replacement::Lost)
+        old.discard().map(|()| if is_empty { Replacement::Nothing } else { Replacement::Lost })
     }
 
     fn can_keep(&self, sizes: &[u64]) -> io::Result<bool> {
@@ -212,6 +225,10 @@ impl LocalVolumes {
         }
         Err(Error::Busy("the trash is still measuring or deleting a volume of this name".to_owned()))
     }
+}
+
+fn is_empty_directory(path: &Path) -> bool {
+    fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 #[cfg(test)]

@@ -32,7 +32,12 @@ struct Inode {
 
 /// `None` if there is no data. Data without a valid label is identified by its name and its birth time.
 pub(super) fn read(path: &Path) -> io::Result<Option<CopyLabel>> {
-    let Some(inode) = unless_missing(inode_of(path))? else { return Ok(None) };
+    read_for(path, path)
+}
+
+/// Like [`read()`], for data that may have been renamed from `path` to `data` without its label.
+pub(super) fn read_for(path: &Path, data: &Path) -> io::Result<Option<CopyLabel>> {
+    let Some(inode) = unless_missing(inode_of(data))? else { return Ok(None) };
     if let Some(file) = read_file(path)?.filter(|file| file.inode == inode) {
         return Ok(Some(file.label));
     }
@@ -60,6 +65,11 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 pub(super) fn is_for_other_data(path: &Path, data: &Path) -> io::Result<bool> {
     let inode = unless_missing(inode_of(data))?;
     Ok(read_file(path)?.is_some_and(|file| Some(file.inode) != inode))
+}
+
+/// Data that an older release has installed has none. That release also leaves the labels of earlier copies behind.
+pub(super) fn has_origin(path: &Path) -> io::Result<bool> {
+    Ok(read(path)?.is_some_and(|label| !label.origin.is_empty()))
 }
 
 /// Renames data durably. Its label and its quota's note are written first, so that it has them after a crash at any point.

@@ -136,6 +136,19 @@ impl LocalSnapshots {
         Ok(staged)
     }
 
+    /// Fails if the data that `volume` already has was created empty, or from another snapshot or volume than `source`.
+    /// Data that has been moved, restored or recovered since descends from the source, and may be newer.
+    pub async fn check_filled(&self, volume: &NodeVolume, source: &str) -> Result<(), Error> {
+        let path = self.0.path(volume)?;
+        let origin = self.0.label(&path).await?.unwrap_or_default().origin;
+        match origin.split_once(':') {
+            Some(("new" | "snapshot" | "volume", id)) if id != source => {
+                Err(Error::Config(format!("{} already holds other data, which was not replaced", path.display())))
+            }
+            _ => Ok(()),
+        }
+    }
+
     async fn label_copy(&self, source: &NodeVolume, copy: &Path, time: Timestamp) -> Result<(), Error> {
         let data = self.0.label(&self.0.path(source)?).await?.unwrap_or_default().data;
         self.0.set_label(copy, CopyLabel { data, time, origin: format!("{SOURCE_PREFIX}{}", source.handle) }).await

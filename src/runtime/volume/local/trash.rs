@@ -194,12 +194,15 @@ impl TrashSlot {
 
     /// The complete entry that `selector` names.
     pub(super) fn find(&self, selector: TrashSelector) -> io::Result<Option<TrashEntry>> {
+        let (from, to) = selector.revisions().unwrap_or_default();
         let is_selected = |entry: &TrashEntry| match (selector, entry.note.cause) {
             (TrashSelector::Entry(id), _) => entry.note.deleted_at.0 == id,
-            (TrashSelector::Last, _) | (_, TrashCause::Unrecorded) => entry.base == self.base,
-            (TrashSelector::Between(from, to), TrashCause::Deleted(first, last)) => from <= last && first <= to,
-            (TrashSelector::Between(_, to), TrashCause::DeletedBefore(next)) => to < next,
-            _ => false,
+            (TrashSelector::Last, _) => entry.base == self.base,
+            (_, TrashCause::Deleted(first, last)) => from <= last && first <= to,
+            (TrashSelector::Earlier(_, _, time), _) if entry.note.deleted_at > time => false,
+            (_, TrashCause::Unrecorded) => entry.base == self.base,
+            (_, TrashCause::DeletedBefore(next)) => to < next,
+            (_, TrashCause::Replacing | TrashCause::Replaced) => false,
         };
         let selected = self.entries()?.into_iter().filter(|entry| entry.data.is_some() && is_selected(entry));
         // An entry with its revision is certain. Of the others, the first that followed the deletion is its own.

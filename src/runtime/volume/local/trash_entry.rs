@@ -139,8 +139,9 @@ impl TrashEntry {
 
     /// The label of complete data, as of its arrival in the trash.
     pub fn label(&self) -> io::Result<Option<CopyLabel>> {
-        let Some(data) = &self.data else { return Ok(None) };
-        let found = self.note.label.clone().or(label::read(data)?);
+        let (Some(data), Some(trash)) = (&self.data, self.base.parent()) else { return Ok(None) };
+        // An older release leaves the label beside the volume's path.
+        let found = self.note.label.clone().or(label::read_for(&trash.with_file_name(self.volume()), data)?);
         Ok(found.map(|found| CopyLabel { time: self.note.deleted_at, ..found }))
     }
 

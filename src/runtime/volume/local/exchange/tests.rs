@@ -98,6 +98,31 @@ async fn trash_returns_the_data_of_the_requested_deletion_or_none() {
 }
 
 #[tokio::test]
+async fn entry_of_an_older_release_keeps_its_identity_and_serves_no_earlier_deletion() {
+    let disk = Disk::new().await;
+    let live = disk.volumes.root.join("v");
+    let mut moved = label::read(&live).unwrap().unwrap();
+    moved.data.created = Timestamp(1);
+    disk.volumes.set_label(&live, moved.clone()).await.unwrap();
+    let trash = disk.volumes.area(TRASH_AREA).unwrap();
+    fs::write(trash.join("v.note"), r#"{"version":1,"deletedAt":50,"bytes":7}"#).unwrap();
+    fs::rename(&live, trash.join("v")).unwrap();
+    assert_eq!(disk.recover(TrashSelector::Earlier(9, 11, Timestamp(40))).await, None);
+    assert_eq!(disk.recover(TrashSelector::Earlier(19, 21, Timestamp(60))).await.unwrap(), "first");
+    assert_eq!(label::read(&live).unwrap().unwrap().data, moved.data);
+}
+
+#[tokio::test]
+async fn deletion_on_a_full_disk_is_reported_and_leaves_nothing_to_recover() {
+    let disk = Disk::new().await;
+    assert!(fs::write(disk.volumes.root.join("v/large"), vec![1; 16 << 20]).is_err());
+    disk.delete(10).await;
+    assert!(disk.volumes.trash().evictions().await[0].contains("almost full"));
+    assert_eq!(disk.recover(TrashSelector::Last).await, None);
+    assert!(disk.trash_files() == 0 && disk.volumes.spare_bytes().unwrap() > 0);
+}
+
+#[tokio::test]
 async fn trash_serves_a_later_deletion_only_if_the_volume_never_got_data() {
     let disk = Disk::new().await;
     disk.delete(10).await;
@@ -122,6 +147,9 @@ async fn replacement_keeps_the_old_data_or_needs_consent() {
     assert_eq!(disk.rows("v"), "first");
     assert_eq!(disk.restore("third", true).await, Ok(Replacement::Lost));
     assert_eq!((disk.rows("v").as_str(), disk.trash_files()), ("third", 0));
+    fs::remove_file(disk.volumes.root.join("v/rows")).unwrap();
+    disk.limit(0);
+    assert_eq!(disk.restore("fourth", false).await, Ok(Replacement::Nothing), "an empty volume has nothing to lose");
 }
 
 #[tokio::test]
@@ -140,6 +168,16 @@ async fn install_does_not_take_other_data_for_a_copy_that_has_vanished() {
     let staged = disk.stage("second").await;
     fs::remove_dir_all(&staged).unwrap();
     assert!(disk.volumes.install(&disk.volume, &staged).await.unwrap_err().to_string().contains("other data"));
+    let has_data_from = async |origin: &str| disk.volumes.has_data_from(&disk.volume, origin).await.unwrap();
+    assert!(has_data_from("backup:first").await && !has_data_from("move:1").await);
+
+    // After a rollback, an older release installs a new copy and leaves both labels.
+    let live = disk.volumes.root.join("v");
+    fs::remove_dir_all(&live).unwrap();
+    assert!(!has_data_from("backup:first").await);
+    fs::create_dir(&live).unwrap();
+    assert_eq!(disk.volumes.install(&disk.volume, &staged).await, Ok(false));
+    assert!(has_data_from("move:1").await);
 }
 
 #[tokio::test]
@@ -151,6 +189,8 @@ async fn inventory_shows_one_identity_for_all_copies_of_the_data() {
     snapshots.take("s", &disk.volume, Timestamp(1)).await.unwrap();
     snapshots.stage_clone(&disk.volume, &clone).await.unwrap();
     disk.volumes.install(&restored, &snapshots.stage_restore("s", &restored).await.unwrap()).await.unwrap();
+    assert_eq!(snapshots.check_filled(&restored, "s").await, Ok(()));
+    assert!(snapshots.check_filled(&restored, "another").await.is_err());
     disk.delete(10).await;
     let copies = disk.volumes.inventory().await.unwrap();
     let found: Vec<_> = copies.iter().map(|copy| (copy.place, copy.volume.as_str())).collect();
