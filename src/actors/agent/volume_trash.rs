@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use super::mounter::{self, VolumeServices};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{Backoff, ObjectKey, Scope};
+use shoal_model::{Backoff, ObjectKey, Scope, Timestamp};
 use shoal_plan::storage::VolumeFacts;
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_plan::storage::moves::ActiveMove;
@@ -27,8 +27,10 @@ const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::fr
 /// Deletes a released volume. Its data goes to the trash if that is enabled and the disk has space.
 pub(super) async fn delete(parts: &VolumeServices, volume: &Object, source: &NodeVolume) -> Result<(), Error> {
     let Some(volumes) = parts.volumes.local() else { return mounter::delete(parts, source).await };
-    if local::source(volume).is_some_and(|(kind, _)| kind == PURGE) {
-        return volumes.purge(source).await;
+    if let Some((PURGE, data)) = local::source(volume) {
+        let Some((name, time)) = data.split_once('@') else { return volumes.purge(source, None).await };
+        let until = time.parse().map(Timestamp).map_err(|_| Error::Config(format!("invalid purge source {data:?}")))?;
+        return volumes.purge(&NodeVolume { handle: name.to_owned(), ..source.clone() }, Some(until)).await;
     }
     let is_kept = select::annotation(volume, EPHEMERAL).is_none();
     let lock = mounter::exclusive(parts, source).await?;

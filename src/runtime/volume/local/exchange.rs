@@ -137,9 +137,9 @@ impl LocalVolumes {
         .await
     }
 
-    /// Deletes all of the volume's entries in the trash for good.
-    pub async fn purge(self: &Arc<Self>, volume: &NodeVolume) -> Result<(), Error> {
-        self.with_slot(volume, |_, slot, _, _| slot.purge()).await
+    /// Deletes the volume's entries in the trash for good, except those that entered it after `until`.
+    pub async fn purge(self: &Arc<Self>, volume: &NodeVolume, until: Option<Timestamp>) -> Result<(), Error> {
+        self.with_slot(volume, move |_, slot, _, _| slot.purge(until)).await
     }
 
     /// Whether the trash could keep the data of all these volumes now.

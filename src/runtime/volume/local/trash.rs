@@ -232,8 +232,9 @@ impl TrashSlot {
         entry.save()
     }
 
-    pub(super) fn purge(&self) -> io::Result<()> {
-        let entries = self.entries()?;
+    pub(super) fn purge(&self, until: Option<Timestamp>) -> io::Result<()> {
+        let mut entries = self.entries()?;
+        entries.retain(|entry| until.is_none_or(|until| entry.note.deleted_at <= until));
         plan(&entries, DeletionCause::Purged).into_iter().try_for_each(|(entry, _)| entry.discard())
     }
 

@@ -92,7 +92,10 @@ async fn trash_returns_the_data_of_the_requested_deletion_or_none() {
         assert_eq!(disk.recover(TrashSelector::Between(19, 21)).await.unwrap(), "second");
         assert_eq!(disk.rows(".trash/v~5"), "first");
         disk.delete(40).await;
-        disk.volumes.purge(&disk.volume).await.unwrap();
+        let copies = disk.volumes.inventory().await.unwrap().len();
+        disk.volumes.purge(&disk.volume, Some(shoal_model::Timestamp(-1))).await.unwrap();
+        assert_eq!(disk.volumes.inventory().await.unwrap().len(), copies);
+        disk.volumes.purge(&disk.volume, None).await.unwrap();
         assert_eq!(disk.trash_files(), 0);
     }
 }
