@@ -18,7 +18,7 @@ use shoal_model::{Backoff, ObjectKey, Scope};
 use shoal_plan::cluster::restore;
 use shoal_plan::storage::VolumeFacts;
 use shoal_plan::storage::data_source::{FROM_CLONE, FROM_SNAPSHOT};
-use shoal_plan::storage::disk_size::DISK_BYTES;
+use shoal_plan::storage::disk_size::{self, DISK_BYTES, SPARE_BYTES};
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_plan::storage::node_volume;
 use shoal_plan::storage::volume_snapshot::{self, ContentTask, SNAPSHOT_CONTENTS, SnapshotHandle};
@@ -26,6 +26,7 @@ use shoal_plan::{Command, select, write};
 use shoal_runtime::Error;
 use shoal_runtime::volume::{LocalSnapshots, NodeVolume};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
+use shoal_world::task::spawn_blocking;
 
 /// The most objects that are handled at a time, and the most of them that copy data.
 const MAX_TASKS: usize = 64;
@@ -36,6 +37,8 @@ const REPORT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duratio
 const COPY_BACKOFF: Backoff = Backoff::new(AGAIN_AFTER, Duration::from_mins(30));
 /// How often a running copy checks that it is still wanted.
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the spare space of the volumes' disk is measured.
+const SPACE_INTERVAL: Duration = Duration::from_secs(15);
 
 struct SnapshotAgent {
     parts: VolumeServices,
@@ -47,7 +50,7 @@ struct SnapshotAgent {
 pub async fn run(parts: VolumeServices) {
     let Some(volumes) = parts.volumes.local() else { return };
     let agent = &SnapshotAgent { parts, snapshots: LocalSnapshots(volumes), copies: Semaphore::new(MAX_COPIES) };
-    tokio::join!(agent.report_disk_size(), agent.watch());
+    tokio::join!(agent.report_disk_size(), agent.report_spare_space(), agent.watch());
 }
 
 impl SnapshotAgent {
@@ -259,6 +262,25 @@ impl SnapshotAgent {
                 }
             }
             sleep(delay).await;
+        }
+    }
+
+    /// Publishes the space that is left for volumes that move here. The next round repeats a write that failed.
+    async fn report_spare_space(&self) {
+        let key = ObjectKey::new(id::NODES, "", &self.parts.node.name);
+        loop {
+            sleep(SPACE_INTERVAL).await;
+            let volumes = self.snapshots.0.clone();
+            let Ok(Ok(measured)) = spawn_blocking(move || volumes.spare_bytes()).await else { continue };
+            let Some(node) = self.get(&key) else { continue };
+            let published = disk_size::spare_bytes(&node);
+            let next = disk_size::next_spare_bytes(published, measured);
+            if published != Some(next) {
+                let command = write::annotate(&node, SPARE_BYTES, Some(&next.to_string()));
+                if let Err(error) = mounter::write(&self.parts, vec![command]).await {
+                    tracing::debug!(%error, "failed to publish the spare disk space");
+                }
+            }
         }
     }
 
