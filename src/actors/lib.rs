@@ -29,4 +29,6 @@ pub mod service;
 pub mod settings;
 pub mod sleep;
 pub mod supervisor;
+#[cfg(test)]
+mod testing;
 pub mod upgrade;

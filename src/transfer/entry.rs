@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
-use nix::fcntl::{self, AtFlags, OFlag};
+use nix::fcntl::{self, AtFlags, OFlag, OpenHow, ResolveFlag};
 use nix::libc;
 use nix::sys::stat::{Mode, fstatat};
 use nix::sys::statfs::{self, BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
@@ -18,6 +18,8 @@ use shoal_world::clock::{Clock as _, SystemClock};
 
 /// The most levels that a path within `PATH_MAX` can have. Each holds a file descriptor, and each frame has a full path.
 pub const MAX_DEPTH: usize = 2048;
+/// A deeper walk leaves the last quarter of the file descriptors to the rest of the process.
+const SHALLOW_DEPTH: usize = 256;
 /// A file that changed more recently could change again within the same tick of the file system's clock.
 const SETTLED_AFTER_SECONDS: i64 = 2;
 
@@ -59,10 +61,22 @@ impl OpenEntry {
         }
     }
 
+    /// Opens a directory below this one with one system call. `None` if that fails, as it does beyond `PATH_MAX`.
+    pub(crate) fn directory_below(&self, path: &Path) -> Option<Self> {
+        let how = OpenHow::new()
+            .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
+        Self::of(fcntl::openat2(&self.handle, path, how).ok()?.into()).ok()
+    }
+
     /// As [`Self::child`] for a walk that is `depth` levels below the root. A walk stays on one file system.
     pub fn descend(&self, name: &OsStr, depth: usize) -> io::Result<Option<Self>> {
         if depth >= MAX_DEPTH {
             return Err(io::Error::other(format!("directories are nested more than {MAX_DEPTH} levels deep")));
+        }
+        // The kernel assigns the lowest free number, so all lower descriptors were in use.
+        if depth >= SHALLOW_DEPTH && libc::c_long::from(self.handle.as_raw_fd()) > max_open_files() / 4 * 3 {
+            return Err(io::Error::other("directories are nested too deeply for the node's limit of open files"));
         }
         let child = self.child(name)?;
         // On overlayfs only directories report the device of the mount.
@@ -94,7 +108,10 @@ impl OpenEntry {
             return Err(io::Error::other("not a regular file"));
         }
         let open = |flags| OpenOptions::new().read(true).write(is_writable).custom_flags(flags).open(self.path());
-        open(libc::O_NONBLOCK | libc::O_NOATIME).or_else(|_| open(libc::O_NONBLOCK))
+        match open(libc::O_NONBLOCK | libc::O_NOATIME) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => open(libc::O_NONBLOCK),
+            opened => opened,
+        }
     }
 
     /// Opens a regular file for reading. If it has a write lease, this waits until the holder gives that up, or until
@@ -157,4 +174,9 @@ fn write_back(file: &File) -> io::Result<()> {
     // SAFETY: the call takes an open descriptor and integers.
     Errno::result(unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) })?;
     Ok(())
+}
+
+fn max_open_files() -> libc::c_long {
+    // SAFETY: the call takes an integer.
+    unsafe { libc::sysconf(libc::_SC_OPEN_MAX) }
 }

@@ -31,7 +31,7 @@ pub use pass::PassReport;
 pub use reserved::{reserve, reserved_ranges};
 pub use source::{CopySource, OmittedFiles};
 pub use survey::{quiet_stamp, used_bytes, used_bytes_without};
-pub use target::CopyTarget;
+pub use target::{CopyTarget, LimitedTarget};
 pub use walk::{WalkedEntry, walk};
 
 /// Copies data that nothing writes to, and makes the copy durable.

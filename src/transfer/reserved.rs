@@ -35,26 +35,59 @@ nix::ioctl_readwrite_bad!(map_extents, nix::request_code_readwrite!(b'f', 11, 32
 pub fn reserved_ranges(file: &File, data_bytes: u64) -> io::Result<Vec<Range<u64>>> {
     let metadata = file.metadata()?;
     let allocated = metadata.blocks() * 512;
-    let mut ranges: Vec<Range<u64>> = Vec::new();
     if allocated <= data_bytes.next_multiple_of(4096) {
-        return Ok(ranges);
+        return Ok(Vec::new());
     }
     // XFS allocates beyond the end of a growing file by itself, and releases that space later.
     let limit = if fstatfs(file)?.filesystem_type() == XFS_SUPER_MAGIC { metadata.len() } else { u64::MAX };
-    let mut start = 0;
-    while start < limit && ranges.len() < MAX_RANGES {
-        let mut map =
-            ExtentMap { start, length: limit - start, capacity: EXTENTS_PER_CALL as u32, ..ExtentMap::default() };
-        // SAFETY: the kernel writes at most `capacity` extents.
-        if unsafe { map_extents(file.as_raw_fd(), &raw mut map) }.is_err() {
-            // Without a map, as on tmpfs, only a file without holes is recognized.
-            if ranges.is_empty() && (1..=allocated).contains(&metadata.len()) {
-                ranges.push(0..metadata.len());
-            }
-            break;
+    // Without a map, only a file without holes is recognized.
+    let whole = (1..=allocated).contains(&metadata.len()).then_some(0..metadata.len());
+    Ok(allocated_ranges(file, 0..limit, MAX_RANGES).unwrap_or_else(|| whole.into_iter().collect()))
+}
+
+/// Allocates `range` without changing the file's size or data, if the file system can.
+pub fn reserve(file: &File, range: Range<u64>) -> io::Result<()> {
+    reserve_within(file, range, u64::MAX)
+}
+
+/// The same, but fails with [`io::ErrorKind::StorageFull`] if that takes more than `spare_bytes`.
+pub fn reserve_within(file: &File, range: Range<u64>, spare_bytes: u64) -> io::Result<()> {
+    // XFS requires free space and quota for all of a request, even for the parts that are allocated.
+    let allocated = allocated_ranges(file, range.clone(), usize::MAX);
+    let unmapped_bytes = if allocated.is_some() { 0 } else { file.metadata()?.blocks() * 512 };
+    let mut holes = Vec::new();
+    let mut start = range.start;
+    for next in allocated.unwrap_or_default() {
+        holes.push(start..next.start);
+        start = next.end;
+    }
+    holes.push(start..range.end);
+    holes.retain(|hole| hole.start < hole.end);
+    let needed_bytes = holes.iter().map(|hole| hole.end - hole.start).sum::<u64>().saturating_sub(unmapped_bytes);
+    if needed_bytes > spare_bytes {
+        let message = format!("the node's data disk has no space to reserve {} MiB", needed_bytes.div_ceil(1 << 20));
+        return Err(io::Error::new(io::ErrorKind::StorageFull, message));
+    }
+    for hole in holes {
+        match fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, hole.start as i64, (hole.end - hole.start) as i64) {
+            Err(Errno::EOPNOTSUPP) => break,
+            result => result?,
         }
+    }
+    Ok(())
+}
+
+/// The allocated ranges that overlap `within`, up to about `max_ranges`. `None` without a map of extents, as on tmpfs.
+fn allocated_ranges(file: &File, within: Range<u64>, max_ranges: usize) -> Option<Vec<Range<u64>>> {
+    let mut ranges: Vec<Range<u64>> = Vec::new();
+    let mut start = within.start;
+    while start < within.end && ranges.len() < max_ranges {
+        let mut map =
+            ExtentMap { start, length: within.end - start, capacity: EXTENTS_PER_CALL as u32, ..ExtentMap::default() };
+        // SAFETY: the kernel writes at most `capacity` extents.
+        unsafe { map_extents(file.as_raw_fd(), &raw mut map) }.ok()?;
         for [offset, _, length, ..] in map.extents.into_iter().take(map.mapped as usize) {
-            start = offset.saturating_add(length).min(limit);
+            start = offset.saturating_add(length).min(within.end);
             match ranges.last_mut() {
                 Some(last) if last.end >= offset => last.end = start,
                 _ => ranges.push(offset..start),
@@ -64,16 +97,5 @@ pub fn reserved_ranges(file: &File, data_bytes: u64) -> io::Result<Vec<Range<u64
             break;
         }
     }
-    Ok(ranges)
-}
-
-/// Allocates `range` without changing the file's size or data, if the file system can.
-pub fn reserve(file: &File, range: Range<u64>) -> io::Result<()> {
-    if range.is_empty() {
-        return Ok(());
-    }
-    match fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, range.start as i64, (range.end - range.start) as i64) {
-        Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(()),
-        Err(errno) => Err(errno.into()),
-    }
+    Some(ranges)
 }

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::entry::{MAX_DEPTH, OpenEntry};
 use super::frame::{CopyFrame, Edit, FrameSink};
-use super::reserved::reserve;
+use super::reserved::{reserve, reserve_within, reserved_ranges};
 
 /// Up to this many changed files are synced one by one. `syncfs` also waits for the writes of other volumes.
 const MAX_SYNCED_SINGLY: usize = 128;
@@ -35,6 +35,12 @@ pub struct CopyTarget {
     /// The bytes written since the last start of a writeback; `None` if writeback is left to the kernel.
     dirty_bytes: Option<usize>,
     buffer: Vec<u8>,
+}
+
+/// A target that reserves no more than the spare space of its disk. One frame could otherwise fill the disk.
+pub struct LimitedTarget<'a> {
+    pub target: &'a mut CopyTarget,
+    pub spare_bytes: &'a dyn Fn() -> io::Result<u64>,
 }
 
 /// A name in an open directory.
@@ -92,17 +98,31 @@ impl CopyTarget {
 
     fn locate(&self, path: &[u8]) -> io::Result<Location> {
         let mut at = Location { directory: OpenEntry::root(&self.parent)?, name: self.name.clone() };
-        for (depth, name) in path.split(|byte| *byte == b'/').filter(|_| !path.is_empty()).enumerate() {
+        if path.is_empty() {
+            return Ok(at);
+        }
+        let outside = || io::Error::new(io::ErrorKind::InvalidData, "the path is not inside the volume");
+        let names = || path.split(|byte| *byte == b'/');
+        if names().count() > MAX_DEPTH || names().any(|name| matches!(name, b"" | b"." | b"..")) {
+            return Err(outside());
+        }
+        let whole = Path::new(&self.name).join(OsStr::from_bytes(path));
+        if let (Some(above), Some(name)) = (whole.parent(), whole.file_name())
+            && let Some(directory) = at.directory.directory_below(above)
+        {
+            return Ok(Location { directory, name: name.to_owned() });
+        }
+        for name in names() {
             let directory = at.entry()?;
-            if matches!(name, b"" | b"." | b"..") || depth >= MAX_DEPTH || !directory.metadata.is_dir() {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the path is not inside the volume"));
+            if !directory.metadata.is_dir() {
+                return Err(outside());
             }
             at = Location { directory, name: OsStr::from_bytes(name).to_owned() };
         }
         Ok(at)
     }
 
-    fn apply(&mut self, path: &Bytes, edit: Edit) -> io::Result<()> {
+    fn apply(&mut self, path: &Bytes, edit: Edit, spare_bytes: &dyn Fn() -> io::Result<u64>) -> io::Result<()> {
         if let Edit::Data { offset, bytes, checksum } = &edit {
             return self.write(path, *offset, bytes, *checksum);
         }
@@ -140,7 +160,7 @@ impl CopyTarget {
                 attributes.apply(&entry, &at.path())?;
                 self.remember(&entry)
             }
-            Edit::Reserve { start, end } => reserve(&at.entry()?.open(true)?, start..end),
+            Edit::Reserve { start, end } => reserve_within(&at.entry()?.open(true)?, start..end, spare_bytes()?),
             Edit::Data { .. } => Ok(()),
         }
     }
@@ -180,7 +200,7 @@ impl CopyTarget {
 
 impl FrameSink for CopyTarget {
     fn send(&mut self, frame: CopyFrame) -> io::Result<()> {
-        self.apply(&frame.path, frame.edit)
+        self.apply(&frame.path, frame.edit, &|| Ok(u64::MAX))
     }
 
     fn reflink(&mut self, path: &[u8], source: &File) -> io::Result<bool> {
@@ -197,6 +217,31 @@ impl FrameSink for CopyTarget {
             at.remove()?;
         }
         Ok(cloned.is_ok())
+    }
+}
+
+impl FrameSink for LimitedTarget<'_> {
+    fn send(&mut self, frame: CopyFrame) -> io::Result<()> {
+        self.target.apply(&frame.path, frame.edit, self.spare_bytes)
+    }
+
+    /// XFS does not share space that is only reserved. A reflink must also work on a disk that is almost full, so the
+    /// copy reserves that space only if plenty is spare, and never for an image.
+    fn reflink(&mut self, path: &[u8], source: &File) -> io::Result<bool> {
+        let is_shared = self.target.reflink(path, source)?;
+        if !is_shared || path.is_empty() {
+            return Ok(is_shared);
+        }
+        let copy = self.target.locate(path)?.entry()?;
+        for range in reserved_ranges(source, copy.metadata.blocks() * 512)? {
+            match reserve_within(&copy.open(true)?, range, (self.spare_bytes)()? / 2) {
+                Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+                    break;
+                }
+                reserved => reserved?,
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -14,8 +14,9 @@ use bytes::Bytes;
 use nix::libc;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
 
+use super::attributes::Attributes;
 use super::frame::Edit;
-use super::manifest::BLOCK_BYTES;
+use super::manifest::{BLOCK_BYTES, Sent, SentContent};
 use super::*;
 
 /// A target behind the encoding, as on another node.
@@ -260,6 +261,7 @@ fn target_rejects_existing_data_bad_paths_and_bad_checksums() {
         ("directory/kept", Edit::Remove),
         ("file", Edit::File { size: 0 }),
         ("file", data.clone()),
+        ("file", Edit::Reserve { start: 0, end: 1 }),
         ("link", Edit::HardLink(Bytes::from_static(b"directory/kept"))),
         ("moved", Edit::Rename(Bytes::from_static(b"directory/kept"))),
         ("directory/kept", Edit::Rename(Bytes::from_static(b"kept"))),
@@ -290,11 +292,89 @@ fn target_removes_a_deep_tree_on_a_small_stack() {
 }
 
 #[test]
-fn deep_tree_is_copied() {
+fn deep_tree_is_copied_up_to_the_limit() {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the calls write and read the structure. A node raises its limit in the same way.
+    unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
+        limit.rlim_cur = limit.rlim_max;
+        libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
+    }
     let mut rig = Rig::directory();
-    fs::create_dir_all(rig.from.join("d/".repeat(300))).unwrap();
-    assert_eq!(rig.exact_pass().entries, 301);
+    let mut deepest = OpenEntry::root(&rig.from).unwrap();
+    for _ in 0..MAX_DEPTH {
+        fs::create_dir(deepest.path().join("d")).unwrap();
+        deepest = deepest.child("d".as_ref()).unwrap().unwrap();
+    }
+    assert_eq!(rig.pass().entries, MAX_DEPTH as u64 + 1);
+    assert_eq!(digest(&rig.to, &|| false).unwrap(), rig.source.digest());
     used_bytes(&rig.to).unwrap();
+    fs::create_dir(deepest.path().join("d")).unwrap();
+    let refused = rig.source.pass(&mut rig.target, &|| false).unwrap_err().to_string();
+    assert!(refused.contains("2048 levels") && refused.len() < 300, "{refused}");
+    for root in [&rig.from, &rig.to] {
+        shoal_world::directory::remove(root).unwrap();
+    }
+}
+
+#[test]
+fn pass_over_settled_files_notices_every_kind_of_change() {
+    let changes = [
+        "mv a t; mv b a; mv t b",
+        "mv a/file b/file",
+        "printf 3 >a/file; touch -r b/file a/file",
+        "ln -f b/file hard",
+        "ln -sfn b soft",
+        "printf 3 >empty",
+        "chmod 700 a",
+        "rm b/file",
+        "touch -r a ../time; touch a/brief; rm a/brief; touch -r ../time a",
+    ];
+    let run = |rig: &Rig, script: &str| {
+        assert!(Command::new("sh").current_dir(&rig.from).args(["-ec", script]).status().unwrap().success());
+    };
+    let rigs = changes.map(|_| Rig::directory());
+    for rig in &rigs {
+        run(rig, "mkdir a b; printf 1 >a/file; printf 2 >b/file; ln a/file hard; ln -s a soft");
+        run(rig, "touch -d @1 a/file b/file empty");
+    }
+    std::thread::sleep(Duration::from_millis(3100));
+    for (mut rig, change) in rigs.into_iter().zip(changes) {
+        assert!(rig.pass().has_changes);
+        // A file on tmpfs never has a reliable stamp.
+        assert_eq!(rig.pass().has_changes, quiet_stamp(&rig.from).unwrap().is_none());
+        run(&rig, change);
+        assert!(rig.exact_pass().has_changes, "{change}");
+    }
+}
+
+#[test]
+fn digest_is_the_same_in_every_release() {
+    let attributes: Attributes = shoal_model::message_pack::decode(b"\x95\x01\x02\x03\x92\x04\x05\x80").unwrap();
+    let entry = |content| Sent { content, attributes: Some(attributes.clone()), stamp: None };
+    let directory = |children: Vec<(&str, Sent)>| {
+        entry(SentContent::Directory(children.into_iter().map(|(name, sent)| (name.into(), sent)).collect()))
+    };
+    let file = entry(SentContent::File { size: 9, inode: 1, chunks: [(0, [7; 32])].into() });
+    let link = entry(SentContent::Symlink(Bytes::from_static(b"a/b")));
+    let root = directory(vec![("a", directory(vec![("b", file)])), ("c", link)]);
+    let mut hasher = xxhash_rust::xxh3::Xxh3::new();
+    root.visit(&mut |path, sent| sent.hash_into(path, &mut hasher));
+    assert_eq!(TreeDigest::of(&hasher).to_string(), "5a6329b365f671d87eb7c175c06e279a");
+}
+
+#[test]
+fn reservation_takes_only_spare_space() {
+    let mut rig = Rig::directory();
+    fs::write(rig.from.join("log"), vec![1; 2 << 20]).unwrap();
+    rig.pass();
+    let mut target = LimitedTarget { target: &mut rig.target.0, spare_bytes: &|| Ok(1 << 20) };
+    let frame = |end| CopyFrame { path: Bytes::from_static(b"log"), edit: Edit::Reserve { start: 0, end } };
+    for end in [4 << 20, u64::MAX] {
+        assert_eq!(target.send(frame(end)).unwrap_err().kind(), io::ErrorKind::StorageFull);
+    }
+    target.send(frame(3 << 20)).unwrap();
+    assert_eq!(used_bytes(&rig.to).unwrap() >> 20, 3);
 }
 
 #[test]

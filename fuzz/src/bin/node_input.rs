@@ -27,7 +27,7 @@ use shoal_runtime::logs::cri::{LogLine, Splitter, Stream};
 use shoal_runtime::logs::{LogFiles, LogSource as _, ReadOptions};
 use shoal_runtime::oci::user::Database;
 use shoal_runtime::probe::{NetProber, Prober as _, Target};
-use shoal_transfer::{CopyTarget, FrameCodec, FrameSink as _};
+use shoal_transfer::{CopyTarget, FrameCodec, FrameSink as _, LimitedTarget};
 use shoal_world::directory::Directory;
 use tokio::net::TcpListener;
 
@@ -244,6 +244,7 @@ fn volume_move(bytes: &[u8]) {
     in_empty_directory(|directory| {
         let mut codec = FrameCodec::new().expect("zstd is available");
         let mut target = CopyTarget::create(&directory.join("volume")).expect("the directory is empty");
+        let mut target = LimitedTarget { target: &mut target, spare_bytes: &|| Ok(1 << 20) };
         let mut remaining = bytes;
         // Each frame costs a compression.
         for _ in 0..512 {
@@ -261,6 +262,7 @@ fn frames() -> Vec<u8> {
     let frames = [
         json!(["", "Directory"]),
         json!(["a", { "File": [1] }]),
+        json!(["a", { "Reserve": [0, 8192] }]),
         json!(["b", { "Symlink": "../a" }]),
         json!(["c", { "HardLink": "a" }]),
         json!(["d", { "Rename": "c" }]),

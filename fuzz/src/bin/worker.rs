@@ -115,12 +115,18 @@ fn volume_move(bytes: &[u8]) {
 }
 
 fn transfer(verifies: bool) -> Vec<u8> {
-    let frames =
-        [json!(["", "Directory"]), json!(["a", { "File": [1] }]), json!(["b", { "Symlink": "a".repeat(200) }])];
+    let frames = [
+        json!(["", "Directory"]),
+        json!(["a", { "File": [1] }]),
+        json!(["b", { "Symlink": "a".repeat(200) }]),
+        json!(["a", { "Reserve": [0, 8192] }]),
+    ];
     let frames = frames.map(|frame| zstd::bulk::compress(&pack(frame), -1).expect("zstd is available"));
     let frames = frames.map(|frame| [vec![0], with_length(&frame)].concat());
     let checkpoint = json!({ "digest": [0, 0], "verifies": verifies, "is_last": true }).to_string();
-    [frames.concat(), vec![1], with_length(checkpoint.as_bytes())].concat()
+    // The response to `Mismatch`: one checksum and `Ack`.
+    let checksums = [vec![5], with_length(&[0; 8]), vec![2], with_length(&[])].concat();
+    [frames.concat(), vec![1], with_length(checkpoint.as_bytes()), checksums].concat()
 }
 
 /// The input is a signature, the separator and the file.

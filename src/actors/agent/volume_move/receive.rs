@@ -2,6 +2,8 @@
 
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+#[cfg(test)]
+mod tests;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -28,7 +30,7 @@ use shoal_procedure::volume_move::record::{
 };
 use shoal_runtime::Error;
 use shoal_runtime::volume::LocalVolumes;
-use shoal_transfer::{CopyFrame, CopySource, CopyTarget, FrameSink, TreeDigest};
+use shoal_transfer::{CopyFrame, CopySource, CopyTarget, FrameSink, LimitedTarget, TreeDigest};
 use shoal_world::task::spawn_blocking;
 
 const PULL_TIMEOUT: Duration = Duration::from_mins(15);
@@ -208,7 +210,10 @@ impl TargetEnd {
         self.link.write(&LinkMessage::Ack)?;
         loop {
             match self.link.read()? {
-                LinkMessage::Frame(frame) => target.send(frame)?,
+                LinkMessage::Frame(frame) => {
+                    let spare_bytes = || self.local.spare_bytes();
+                    LimitedTarget { target: &mut target, spare_bytes: &spare_bytes }.send(frame)?;
+                }
                 LinkMessage::Checkpoint(checkpoint) => {
                     self.checkpoint(&mut target, checkpoint)?;
                     self.link.write(&LinkMessage::Ack)?;

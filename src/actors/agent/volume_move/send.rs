@@ -127,7 +127,11 @@ impl Sender<'_> {
                 Err(CallError::Refused(Rejection::UnknownActor(_))) => {
                     format!("node {target} cannot receive volumes; it is still starting, or may run an older release")
                 }
-                Err(error @ CallError::Refused(_)) => {
+                Err(
+                    error @ CallError::Refused(
+                        Rejection::Forbidden(_) | Rejection::UnknownMessage(_) | Rejection::Version { .. },
+                    ),
+                ) => {
                     return Err(io::Error::other(format!("failed to connect to node {target}: {error}")));
                 }
                 Err(error) => format!("failed to connect to node {target}: {error}"),

@@ -1,53 +1,13 @@
 //! A process on one node, its client on another, a pipe between them.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{remote, serve};
-use shoal_mesh::fabric::{Duplex, ReceiveStream, SendStream};
+use crate::testing::pipe;
 use shoal_runtime::{ExecSession, ExecSpec};
-
-struct Sending(WriteHalf<DuplexStream>);
-struct Receiving(ReadHalf<DuplexStream>);
-
-impl AsyncWrite for Sending {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<std::io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
-}
-
-impl SendStream for Sending {
-    fn set_priority(&self, _: i32) {}
-}
-
-impl AsyncRead for Receiving {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, into)
-    }
-}
-
-impl ReceiveStream for Receiving {}
-
-fn pipe() -> (Duplex, Duplex) {
-    let end = |stream| {
-        let (receive, send) = tokio::io::split(stream);
-        Duplex { send: Box::new(Sending(send)), receive: Box::new(Receiving(receive)) }
-    };
-    let (here, there) = tokio::io::duplex(4096);
-    (end(here), end(there))
-}
 
 /// The process's own ends, as a test plays them.
 struct Process {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use nix::libc;
 
 use crate::clock::uptime;
-use shoal_transfer::{CopySource, CopyTarget, OmittedFiles, PassReport, Stamp, used_bytes_without};
+use shoal_transfer::{CopySource, CopyTarget, LimitedTarget, OmittedFiles, PassReport, Stamp, used_bytes_without};
 
 /// The most passes before the freeze.
 const MAX_PASSES_AHEAD: u32 = 5;
@@ -27,6 +27,7 @@ pub(super) struct CopyPasses<'a> {
     copies: Vec<OneCopy<'a>>,
     /// Fails unless the given number of bytes can be written.
     check_space: &'a dyn Fn(u64) -> io::Result<()>,
+    spare_bytes: &'a dyn Fn() -> io::Result<u64>,
     is_cancelled: &'a dyn Fn() -> bool,
 }
 
@@ -44,6 +45,7 @@ impl<'a> CopyPasses<'a> {
         pairs: &'a [(PathBuf, PathBuf)],
         omitted: &Arc<BTreeSet<Stamp>>,
         check_space: &'a dyn Fn(u64) -> io::Result<()>,
+        spare_bytes: &'a dyn Fn() -> io::Result<u64>,
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
         let mut needed_bytes = 0_u64;
@@ -62,7 +64,7 @@ impl<'a> CopyPasses<'a> {
             let source = CopySource::open(path)?.omitting(Arc::clone(omitted));
             Ok(OneCopy { path, inode, source, target: CopyTarget::create(target)?, last_pass: PassReport::default() })
         };
-        Ok(Self { copies: pairs.iter().map(open).collect::<io::Result<_>>()?, check_space, is_cancelled })
+        Ok(Self { copies: pairs.iter().map(open).collect::<io::Result<_>>()?, check_space, spare_bytes, is_cancelled })
     }
 
     /// Copies while the sources change, until the passes stop getting shorter. Calls `flush` before each.
@@ -104,7 +106,8 @@ impl<'a> CopyPasses<'a> {
             is_full.get() || is_expired() || (self.is_cancelled)()
         };
         for copy in &mut self.copies {
-            let report = copy.source.pass(&mut copy.target, &must_stop);
+            let mut target = LimitedTarget { target: &mut copy.target, spare_bytes: self.spare_bytes };
+            let report = copy.source.pass(&mut target, &must_stop);
             copy.last_pass = report.map_err(|error| space_error.take().unwrap_or(error))?;
         }
         Ok(self.total_bytes())

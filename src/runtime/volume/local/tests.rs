@@ -174,16 +174,27 @@ async fn snapshot_has_one_instant_of_all_pods_of_a_volume() {
 
 #[tokio::test]
 async fn idle_volume_is_copied_without_a_freeze() {
-    let mut host = Host::new("xfs");
-    let source = volume("source", "none", 32);
-    host.driver().provision(&source).await.unwrap();
-    let live = host.mount(&source, &["one"]).await;
-    fs::write(live.join("rows"), "text").unwrap();
-    host.run("one", "exec sleep 600", &live);
-    until(|| shoal_transfer::quiet_stamp(&live).unwrap().is_some()).await;
-    let target = host.volumes.area("backup").unwrap().join("copy");
-    let copy = host.volumes.copy_consistently(vec![(source, target.clone())]).await.unwrap();
-    assert_eq!((copy.frozen_for, copy.total_bytes, length(target.join("rows"))), (Duration::ZERO, 4, 4));
+    for enforce in ["none", "loop"] {
+        let mut host = Host::new("xfs");
+        let source = volume("source", enforce, 32);
+        host.driver().provision(&source).await.unwrap();
+        let live = host.mount(&source, &["one"]).await;
+        fs::write(live.join("rows"), "idle").unwrap();
+        nix::unistd::syncfs(fs::File::open(&live).unwrap()).unwrap();
+        host.run("one", "exec sleep 600", &live);
+        until(|| shoal_transfer::quiet_stamp(&host.volumes.path(&source).unwrap()).unwrap().is_some()).await;
+        for rows in ["idle", "cached"] {
+            if rows == "cached" {
+                fs::write(live.join("rows"), rows).unwrap();
+            }
+            let clone = volume(rows, enforce, 48);
+            let staged = host.volumes.stage(&clone).await.unwrap();
+            let copy = host.volumes.copy_consistently(vec![(source.clone(), staged.clone())]).await.unwrap();
+            assert!(rows == "cached" || copy.frozen_for.is_zero(), "{enforce}");
+            host.volumes.install(&clone, &staged).await.unwrap();
+            assert_eq!(fs::read_to_string(host.mount(&clone, &["reader"]).await.join("rows")).unwrap(), rows);
+        }
+    }
 }
 
 #[tokio::test]
@@ -192,6 +203,9 @@ async fn snapshot_on_xfs_shares_blocks_with_its_source() {
     let source = volume("source", "none", 64);
     host.driver().provision(&source).await.unwrap();
     fs::write(host.volumes.path(&source).unwrap().join("file"), vec![1; 32 << 20]).unwrap();
+    for (name, size) in [("large-log", "24M"), ("log", "2M")] {
+        program::run("fallocate", &[&"-l", &size, &host.volumes.path(&source).unwrap().join(name)]).unwrap();
+    }
     nix::unistd::syncfs(fs::File::open(&host.data).unwrap()).unwrap();
     // A full copy would not fit.
     let filler_bytes = host.volumes.spare_bytes().unwrap() - 16 * MIB;
@@ -199,6 +213,7 @@ async fn snapshot_on_xfs_shares_blocks_with_its_source() {
     let spare = host.volumes.spare_bytes().unwrap();
     LocalSnapshots(host.volumes.clone()).take("s", &source, Timestamp(0)).await.unwrap();
     assert_eq!(length(host.volumes.area_path("snapshots").join("s/data/file")), 32 * MIB);
+    assert_eq!(shoal_transfer::used_bytes(&host.volumes.area_path("snapshots").join("s/data/log")).unwrap(), 2 * MIB);
     assert!(host.volumes.spare_bytes().unwrap() + 8 * MIB > spare);
 }
 
