@@ -3,10 +3,12 @@
 //!
 //! The run without crashes is copied at every step, twice. In one copy the undo is killed, and in the other the node
 //! loses power; the user then runs the undo again. In half of the runs another user has taken one of the names.
-//! In one more run a restore from a backup has brought back the objects without their data.
+//! In one more run a restore from a backup has brought back the objects without their data. The last runs
+//! revert the scale-down of a StatefulSet.
 
 mod cluster;
 pub mod faults;
+mod scale;
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,7 @@ use cluster::{DATABASES, ModelCluster, NAMESPACE, key, text};
 use shoal_model::ObjectKey;
 use shoal_procedure::undo::body::{self, OwnerFate};
 use shoal_procedure::undo::deletion::DeletedGroup;
-use shoal_procedure::undo::resources::{DEFINITIONS, NAMESPACES, VOLUMES};
+use shoal_procedure::undo::resources::{DEFINITIONS, NAMESPACES, STATEFUL_SETS, VOLUMES};
 use shoal_procedure::undo::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
 use shoal_procedure::undo::view::UndoView as _;
 
@@ -27,6 +29,7 @@ use shoal_procedure::undo::view::UndoView as _;
 const MAX_STEPS: usize = 3000;
 /// The steps that the controllers get after the undo, to reveal damage.
 const SETTLE_STEPS: usize = 40;
+const SCALE_DOWNS: usize = 8;
 
 /// A cluster and the undo that runs in it.
 #[derive(Clone)]
@@ -48,18 +51,21 @@ pub fn run(seed: u64) -> (Result<String, Breach>, String) {
     let mut trace = Vec::new();
     let mut crashes = 0;
     let plain = roots.iter().flat_map(|root| [(root, false, false), (root, true, false)]);
-    for (root, is_name_taken, has_backup) in plain.chain(roots.first().map(|root| (root, false, true))) {
+    let set = key(STATEFUL_SETS, NAMESPACE, "db");
+    let scaled = std::iter::repeat_n((&set, false, false), SCALE_DOWNS);
+    for (root, is_name_taken, has_backup) in plain.chain(roots.first().map(|root| (root, false, true))).chain(scaled) {
         let rng = ChaCha8Rng::seed_from_u64(rng.next_u64());
         let cluster = ModelCluster::new(is_name_taken);
         let mut run = UndoRun { cluster, rng, planted: &planted, root: root.clone(), group: None, planned: Vec::new() };
-        let result = run.crash_at_every_step(has_backup, &mut crashes);
+        let result =
+            if *root == set { run.revert_scale_down(&set) } else { run.crash_at_every_step(has_backup, &mut crashes) };
         trace.append(&mut run.cluster.trace);
         if let Err(what) = result {
             let tail = trace.get(trace.len().saturating_sub(TAIL)..).unwrap_or_default().join("\n");
             return (Err(Breach { what, tail }), trace.join("\n") + "\n");
         }
     }
-    (Ok(format!("{} undos, {crashes} crashes", 2 * roots.len() + 1)), trace.join("\n") + "\n")
+    (Ok(format!("{} undos, {crashes} crashes", 2 * roots.len() + 1 + SCALE_DOWNS)), trace.join("\n") + "\n")
 }
 
 impl UndoRun<'_> {

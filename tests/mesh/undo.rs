@@ -82,4 +82,27 @@ fn undo_survives_the_leader_and_waits_for_the_worker_with_the_data() {
         let events = c.try_kubectl(&["get", "events", "-A", "--field-selector=reason=VolumeTrashEvicted"])?;
         if events.contains("claim shop/data") { Ok(()) } else { Err(events) }
     });
+    check_purge_reaches_other_nodes(&b, &c, &mut w);
+}
+
+/// `api` serves the purges. `other` has its own change log, and the worker is down with the data in its trash.
+fn check_purge_reaches_other_nodes(api: &Machine, other: &Machine, worker: &mut Machine) {
+    let path = "--raw=/shoal/v1/explain/changes?resource=deployments.apps&namespace=default";
+    let is_logged = || other.try_kubectl(&["get", path]).map(|log| log.contains("leaked"));
+    other.kubectl(&["create", "deployment", "web", "--image=none", "--replicas=0"]);
+    other.kubectl(&["set", "env", "deployment/web", "PASSWORD=leaked"]);
+    wait_until("the change is logged", PATIENCE, || same(is_logged()?, true));
+    api.shoal(&["undo", "--purge", "deployment/web"]);
+    wait_until("the change is purged", PATIENCE, || same(is_logged()?, false));
+
+    let trash = worker.data.join("volumes/.trash");
+    let has_no_volume = || same(&*api.try_kubectl(&["get", "pv", "-o=name"])?, "");
+    api.kubectl(&["delete", "namespace", "shop"]);
+    wait_until("the volume is deleted", PATIENCE, has_no_volume);
+    worker.kill_9();
+    api.shoal(&["undo", "--purge", "namespace/shop"]);
+    assert_ne!(fs::read_dir(&trash).unwrap().count(), 0);
+    worker.up(&[]);
+    wait_until("the worker has purged the volume", PATIENCE, has_no_volume);
+    assert_eq!(fs::read_dir(&trash).unwrap().count(), 0);
 }

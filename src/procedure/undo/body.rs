@@ -151,11 +151,15 @@ pub fn withdrawal_patch(live: &Value) -> Value {
 
 /// A PersistentVolume that is released at once, and whose deletion removes the data from the trash. Unlike a call to
 /// the node, it is not lost if the node is down.
-pub fn purging_volume(entry: &HistoryEntry, saved: Value) -> Value {
-    let mut volume = new_object(entry, saved, &|_| OwnerFate::Gone);
-    set(&mut volume, "", "metadata", json!({ "name": &*entry.key.name }));
+///
+/// `data` is the name of the volume. With `@TIME` after it, entries that entered the trash later are kept.
+pub fn purging_volume(mut volume: Value, name: &str, data: &str) -> Value {
+    remove(&mut volume, "", &["status"]);
+    set(&mut volume, "", "metadata", json!({ "name": name }));
+    set(&mut volume, "/spec", "persistentVolumeReclaimPolicy", "Delete".into());
+    set(&mut volume, "/spec/csi", "volumeHandle", name.into());
     annotate(&mut volume, VOLUME_STATE, "provisioned");
-    annotate(&mut volume, VOLUME_SOURCE, &format!("{PURGE}:{}", entry.key.name));
+    annotate(&mut volume, VOLUME_SOURCE, &format!("{PURGE}:{data}"));
     // No claim has this UID, so none can bind it.
     set(&mut volume, "/spec/claimRef", "uid", PURGE.into());
     volume

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::edit::EditedField;
 use super::entry::{DeletionCause, HistoryEntry};
+use super::resources::JOBS;
+use super::restore::{RestoreAction, RestoreChoices};
 use shoal_model::ObjectKey;
 
 /// The start of all paths. Every authenticated user reaches them; the handlers authorize each object.
@@ -156,5 +158,21 @@ impl ObjectReport {
             outcome,
             message: message.into(),
         }
+    }
+}
+
+/// What the user needs to know about the result of `action`, or the empty string.
+pub fn note(entry: &HistoryEntry, action: RestoreAction, choices: RestoreChoices) -> &'static str {
+    match action {
+        RestoreAction::RecoverData if choices.accept_data_loss => {
+            "any data that this replaces goes to the trash if it fits"
+        }
+        RestoreAction::RecoverData => "any data that this replaces goes to the trash; see `shoal volume copies`",
+        RestoreAction::CreateEmptyClaim | RestoreAction::ProvisionEmptyVolume => {
+            "its data was gone, so its volume is empty"
+        }
+        RestoreAction::Create if entry.facts().is_finished && entry.is(JOBS) => "it had finished, so it is suspended",
+        RestoreAction::Create if entry.facts().is_finished => "it had finished, and runs again",
+        _ => "",
     }
 }

@@ -1,24 +1,22 @@
 //! Forgets an object for good: its history, that of the objects that were deleted with it, and their volume data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use super::purge_data::PurgedData;
 use super::rows::{self, UndoReader};
-use super::session::{UndoBody, UndoSession, UndoWrite};
+use super::session::UndoSession;
 use crate::errors::store_failure;
-use crate::target::{ResourceRef, row};
-use crate::write::history::Undoing;
-use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{CollectTree as _, ObjectKey, SharedSort as _, Timestamp};
-use shoal_procedure::undo::body;
-use shoal_procedure::undo::data::is_left_in_trash;
 use shoal_procedure::undo::deletion::{DeletedMember, MemberRelation, with_volumes};
 use shoal_procedure::undo::entry::HistoryEntry;
 use shoal_procedure::undo::purge::{PurgeStep, plan_purge};
 use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest};
 use shoal_procedure::undo::resources::{NAMESPACES, VOLUMES};
 use shoal_store::Txn;
+
+const EARLIER_PURGE: &str = "a node has not finished an earlier purge of the same volume";
 
 impl UndoSession<'_> {
     /// Purges an object that exists or was deleted. Repeating an interrupted request is safe.
@@ -33,31 +31,35 @@ impl UndoSession<'_> {
         let now = self.registry.world().clock.now();
         let in_progress = || Ok(report(ObjectOutcome::Waiting, "the deletion is still in progress".to_owned()));
         let Some((entries, members)) = collect(&replica, &own, now).await? else { return in_progress() };
-        let volumes = match trashed_volumes(&members, &replica) {
-            Ok(volumes) => volumes,
-            Err(wait) => return Ok(report(ObjectOutcome::Waiting, wait)),
-        };
+        let uid = if request.revision.is_some() { newest.header.uid.as_str() } else { "" };
+        let mut purged = vec![(&newest.key, uid)];
+        let mut data = PurgedData::default();
+        for member in &members {
+            match plan_purge(member, &replica) {
+                PurgeStep::Forget => {}
+                PurgeStep::RemoveData => data.add_deleted(&replica, member.volume.as_ref().unwrap_or(&member.entry))?,
+                PurgeStep::Wait(reason) => {
+                    // The user may not be allowed to know the member's name.
+                    let kind = &member.entry.header.kind;
+                    return Ok(report(ObjectOutcome::Waiting, format!("a {kind} cannot be purged yet: {reason}")));
+                }
+            }
+            if member.relation != MemberRelation::Root {
+                purged.push((&member.entry.key, member.entry.header.uid.as_str()));
+            }
+        }
+        for (key, uid) in &purged {
+            data.add_live(&replica, key, uid)?;
+        }
         // The steps are valid only if no volume or dependent was deleted since the entries were read.
         if collect(&replica, &own, now).await?.is_none_or(|(again, _)| again != entries) {
             return in_progress();
         }
-        let mut summary = format!("history entries: {}, volumes: {}", entries.len(), volumes.len());
-        if members.iter().any(|member| is_left_in_trash(member, &replica)) {
-            summary.push_str("; a claim exists again, so its copies stay in the trash until they expire");
-        }
+        let summary = format!("history entries: {}, {}", entries.len(), data.summary(&replica));
         if !request.dry_run {
             self.audit_access("purge", newest);
-            let mut is_complete = true;
-            for deletions in volumes.values() {
-                is_complete &= Box::pin(self.remove_data(&replica, deletions)).await?;
-            }
-            if !is_complete {
-                return Ok(report(ObjectOutcome::Waiting, "a volume has data on several nodes".to_owned()));
-            }
-            let uid = if request.revision.is_some() { newest.header.uid.as_str() } else { "" };
-            let mut purged = vec![(&newest.key, uid)];
-            for member in members.iter().filter(|member| member.relation != MemberRelation::Root) {
-                purged.push((&member.entry.key, member.entry.header.uid.as_str()));
+            if !Box::pin(data.remove(*self, now)).await? {
+                return Ok(report(ObjectOutcome::Waiting, EARLIER_PURGE.to_owned()));
             }
             self.registry.mark_purged(&purged, self.caller.cause).await?;
             // The object's own entries go last, because a repeated request finds all others by them.
@@ -71,7 +73,7 @@ impl UndoSession<'_> {
         Ok(report(ObjectOutcome::Purged, summary))
     }
 
-    /// The change log of a live object can outlast its history.
+    /// The change log of a live object, and the replaced data of a claim, can outlast its history.
     async fn purge_without_history(&self, request: &UndoRequest) -> Result<UndoReport, Status> {
         let UndoRequest { resource, namespace, name, .. } = request;
         let key = ObjectKey {
@@ -79,6 +81,18 @@ impl UndoSession<'_> {
             namespace: namespace.as_str().into(),
             name: name.as_str().into(),
         };
+        let mut data = PurgedData::default();
+        data.add_live(&self.replica(), &key, "")?;
+        if request.revision.is_none() && !data.is_empty() {
+            let summary = format!("history entries: 0, {}", data.summary(&self.replica()));
+            let now = self.registry.world().clock.now();
+            let object = if request.dry_run || Box::pin(data.remove(*self, now)).await? {
+                ObjectReport::new(&key, ObjectOutcome::Purged, summary)
+            } else {
+                ObjectReport::new(&key, ObjectOutcome::Waiting, EARLIER_PURGE)
+            };
+            return Ok(UndoReport::new(None, request.dry_run, vec![object]));
+        }
         let mut detail = request.revision.map(|revision| format!(" with revision {revision}")).unwrap_or_default();
         let is_live = self.registry.store().get(&key).is_some();
         if is_live
@@ -113,46 +127,6 @@ impl UndoSession<'_> {
         }
         Ok(own)
     }
-
-    /// Asks one node to remove the data of a volume's `deletions`. Returns `false` if other nodes have to follow.
-    async fn remove_data(&self, replica: &UndoReader<'_>, deletions: &[&HistoryEntry]) -> Result<bool, Status> {
-        let Some(volume) = deletions.first() else { return Ok(true) };
-        let write = UndoWrite {
-            target: ResourceRef::object(row(id::PERSISTENT_VOLUMES)?, "", &volume.key.name),
-            body: UndoBody::Create(body::purging_volume(volume, replica.body(volume)?)),
-            undoing: Undoing { revision: volume.revision, uid: None },
-            dry_run: false,
-        };
-        self.write_volume(write).await?;
-        let on_node = deletions.iter().filter(|other| other.facts().node == volume.facts().node);
-        let done: BTreeSet<ObjectKey> = on_node.map(|other| other.row.clone()).collect_tree();
-        if deletions.iter().all(|other| done.contains(&other.row)) {
-            return Ok(true);
-        }
-        let done: Vec<ObjectKey> = done.into_iter().take(Txn::MAX_OPS).collect();
-        rows::delete(replica.store, &done, self.caller.cause).await.map_err(|error| store_failure(&error))?;
-        Ok(false)
-    }
-}
-
-/// The deletions of each volume whose data must be removed, or the reason to wait.
-fn trashed_volumes<'m>(
-    members: &'m [DeletedMember],
-    replica: &UndoReader<'_>,
-) -> Result<BTreeMap<&'m str, Vec<&'m HistoryEntry>>, String> {
-    let mut volumes: BTreeMap<&str, Vec<&HistoryEntry>> = BTreeMap::new();
-    for member in members {
-        match plan_purge(member, replica) {
-            PurgeStep::Forget => {}
-            PurgeStep::RemoveData => {
-                let volume = member.volume.as_ref().unwrap_or(&member.entry);
-                volumes.entry(&volume.key.name).or_default().push(volume);
-            }
-            // The user may not be allowed to know the member's name.
-            PurgeStep::Wait(reason) => return Err(format!("a {} is not gone yet: {reason}", member.entry.header.kind)),
-        }
-    }
-    Ok(volumes)
 }
 
 /// The rows to delete with the entries `own`, and the deleted objects among them. `None` if more are to come.

@@ -18,7 +18,7 @@ use shoal_model::{ObjectKey, Revision};
 use shoal_procedure::undo::body::{self, OwnerFate};
 use shoal_procedure::undo::deletion::{DeletedGroup, DeletedMember};
 use shoal_procedure::undo::entry::HistoryEntry;
-use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest};
+use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest, note};
 use shoal_procedure::undo::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
 use shoal_procedure::undo::view::LiveVolume;
 use shoal_world::pool;
@@ -385,22 +385,5 @@ impl Restoration<'_> {
             (MemberProgress::NameTaken, _) => (ObjectOutcome::Failed, NAME_TAKEN.to_owned()),
             (MemberProgress::Failed(reason), _) => (ObjectOutcome::Failed, reason),
         }
-    }
-}
-
-fn note(entry: &HistoryEntry, action: RestoreAction, choices: RestoreChoices) -> &'static str {
-    match action {
-        RestoreAction::RecoverData if choices.accept_data_loss => {
-            "any data that this replaces goes to the trash if it fits"
-        }
-        RestoreAction::RecoverData => "any data that this replaces goes to the trash; see `shoal volume copies`",
-        RestoreAction::CreateEmptyClaim | RestoreAction::ProvisionEmptyVolume => {
-            "its data was gone, so its volume is empty"
-        }
-        RestoreAction::Create if entry.facts().is_finished && entry.key.is(id::JOBS) => {
-            "it had finished, so it is suspended"
-        }
-        RestoreAction::Create if entry.facts().is_finished => "it had finished, and runs again",
-        _ => "",
     }
 }

@@ -77,6 +77,9 @@ impl UndoSession<'_> {
             if !is_accepted(self.write(write(true)).await)? {
                 return Ok(None);
             }
+            if !request.dry_run && !Box::pin(scaled_claims::protect(*self, entry, &replicas)).await? {
+                return Ok(None);
+            }
             let earlier = std::mem::replace(claims, scaled_claims::run(*self, entry, &replicas, request).await?);
             keep_restored(claims, &earlier);
             if let Some(report) = held_by_claims(entry, claims, request.dry_run) {

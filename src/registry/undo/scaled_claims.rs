@@ -4,12 +4,47 @@ use tokio::time::Instant;
 
 use super::restore::{self, WORK_TIME};
 use super::rows;
-use super::session::UndoSession;
-use shoal_kube::status::Status;
+use super::session::{UndoBody, UndoSession, UndoWrite};
+use crate::target::{ResourceRef, row};
+use crate::write::history::Undoing;
+use shoal_kube::resource::id;
+use shoal_kube::status::{Reason, Status};
 use shoal_procedure::undo::entry::HistoryEntry;
 use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoRequest};
 use shoal_procedure::undo::resources::CLAIMS;
 use shoal_procedure::undo::scale::ReturningReplicas;
+
+/// Stops the scale-down from deleting more claims. Returns `false` if another write to one of them came first.
+///
+/// This precedes [`run`], so each claim is either protected or in the history.
+pub(super) async fn protect(
+    session: UndoSession<'_>,
+    update: &HistoryEntry,
+    replicas: &ReturningReplicas<'_>,
+) -> Result<bool, Status> {
+    let replica = session.replica();
+    let mut is_complete = true;
+    for (key, _) in replica.store.keys(&rows::scope(CLAIMS, Some(&update.key.namespace)), "") {
+        let claim = if replicas.uses(&key.name) { replica.live(&key).transpose()? } else { None };
+        let Some(claim) = claim else { continue };
+        let Some(patch) = replicas.protection_patch(&claim, &replica) else {
+            // The pod may have become the claim's owner and ended since the claim was read.
+            is_complete &= replica.live(&key).transpose()? == Some(claim);
+            continue;
+        };
+        let write = UndoWrite {
+            target: ResourceRef::object(row(id::PERSISTENT_VOLUME_CLAIMS)?, &key.namespace, &key.name),
+            body: UndoBody::MergePatch(patch),
+            undoing: Undoing { revision: update.revision, uid: None },
+            dry_run: false,
+        };
+        match session.write_claim_owners(write).await {
+            Err(status) if matches!(status.reason, Reason::Conflict | Reason::NotFound) => is_complete = false,
+            written => written?,
+        }
+    }
+    Ok(is_complete)
+}
 
 /// Takes the next steps, and reports on each claim. `update` may be reverted once none is waiting or has failed.
 pub(super) async fn run(
@@ -19,15 +54,6 @@ pub(super) async fn run(
     request: &UndoRequest,
 ) -> Result<Vec<ObjectReport>, Status> {
     let replica = session.replica();
-    // The live claims are read before the history, so a claim that is deleted in between is in one of them.
-    for (key, _) in replica.store.keys(&rows::scope(CLAIMS, Some(&update.key.namespace)), "") {
-        if replicas.uses(&key.name)
-            && let Some(claim) = replica.live(&key)
-            && replicas.is_condemned(&claim?, &replica)
-        {
-            return Ok(vec![ObjectReport::new(&key, ObjectOutcome::Waiting, "the scale-down is still deleting it")]);
-        }
-    }
     let deletions = replica.deletions_around(update).await;
     let claims = replicas.deleted_claims(&deletions);
     let preview = restore_each(session, &claims, &UndoRequest { dry_run: true, ..request.clone() }).await;

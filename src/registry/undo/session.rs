@@ -21,6 +21,7 @@ use shoal_procedure::undo::resources::NAMESPACES;
 
 const FIELD_MANAGER: &str = "shoal-undo";
 const VOLUME_CONTROLLER: &str = "persistentvolume-controller";
+const STATEFUL_SET_CONTROLLER: &str = "statefulset-controller";
 
 /// Serves the requests of one user.
 #[derive(Clone, Copy)]
@@ -153,6 +154,11 @@ impl<'a> UndoSession<'a> {
     pub(super) async fn write_volume(&self, write: UndoWrite<'_>) -> Result<(), Status> {
         debug_assert!(write.target.resource.id == id::PERSISTENT_VOLUMES);
         self.write_as(Identity::controller(VOLUME_CONTROLLER), Ok(()), write).await
+    }
+
+    /// Writes a claim as the controller of the StatefulSet that the user may update.
+    pub(super) async fn write_claim_owners(&self, write: UndoWrite<'_>) -> Result<(), Status> {
+        self.write_as(Identity::controller(STATEFUL_SET_CONTROLLER), Ok(()), write).await
     }
 
     async fn write_as(

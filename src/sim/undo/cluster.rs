@@ -20,7 +20,7 @@ use shoal_procedure::undo::view::{LiveObject, LiveVolume, UndoView};
 pub(super) const NAMESPACE: &str = "shop";
 pub(super) const DATABASES: &str = "databases.example.com";
 const CONFIG_MAPS: &str = "configmaps";
-const CLAIM_NAMES: [&str; 2] = ["data-db-0", "data-db-1"];
+pub(super) const CLAIM_NAMES: [&str; 2] = ["data-db-0", "data-db-1"];
 /// The UID of the ConfigMap that another user creates under a deleted one's name.
 const OTHER_UID: &str = "other";
 const STATE: &str = "/metadata/annotations/local.shoal.dev~1state";
@@ -127,6 +127,7 @@ impl ModelCluster {
                 self.delete(key, DeletionCause::Owner);
             }
             DATABASES => self.require(key, SECRETS, "password")?,
+            STATEFUL_SETS if object.pointer("/spec/replicas").and_then(Value::as_u64) == Some(0) => {}
             STATEFUL_SETS => CLAIM_NAMES.iter().try_for_each(|claim| self.require(key, CLAIMS, claim))?,
             _ => {}
         }

@@ -9,9 +9,10 @@ pub(super) const IGNORE_CASCADE: &str = "undo-ignores-cascade";
 pub(super) const KEEP_OLD_GROUP: &str = "undo-keeps-old-group";
 pub(super) const OVERWRITE_NAME: &str = "undo-overwrites-name";
 pub(super) const KEEP_ABSENT_OWNERS: &str = "undo-keeps-absent-owners";
+pub(super) const SKIP_PROTECTION: &str = "undo-lets-scale-down-finish";
 
 /// The names of all faults.
-pub const ALL: [&str; 7] = [
+pub const ALL: [&str; 8] = [
     IGNORE_STAGES,
     REBIND_RELEASED_VOLUME,
     FORGET_OWNERS,
@@ -19,6 +20,7 @@ pub const ALL: [&str; 7] = [
     KEEP_OLD_GROUP,
     OVERWRITE_NAME,
     KEEP_ABSENT_OWNERS,
+    SKIP_PROTECTION,
 ];
 
 /// The planner's result, as the fault `planted` changes it.

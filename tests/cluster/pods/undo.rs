@@ -106,10 +106,8 @@ fn undo_returns_the_data_after_a_scale_down_and_after_a_restore() {
     let backup = node.kubeconfig().with_file_name("objects.backup");
     node.shoal(&["backup", text(&backup), "--plain"]);
 
-    // The undo begins while the pod is still terminating.
     kubectl(&node, "scale statefulset db --replicas=0");
-    let running = ["-n", "shop", "get", "pods", "--no-headers"];
-    node.eventually(&running, |pods| !pods.contains("Running"));
+    node.eventually(&["-n", "shop", "get", "pvc", "-o=name"], str::is_empty);
     let report = undo(&node, "statefulset/db").unwrap();
     assert!(report.contains("data-db-0 restored") && report.contains("db reverted"), "{report}");
     assert_eq!(starts(&node), "2");
@@ -125,6 +123,8 @@ fn undo_returns_the_data_after_a_scale_down_and_after_a_restore() {
     assert_eq!(starts(&node), "3");
     assert!(!is_listed());
 
+    check_running_scale_down_needs_no_trash(&node);
+
     // Without the data, the replica does not return.
     let volume = kubectl(&node, "get pvc data-db-0 -o=jsonpath={.spec.volumeName}");
     kubectl(&node, "scale statefulset db --replicas=0");
@@ -133,4 +133,56 @@ fn undo_returns_the_data_after_a_scale_down_and_after_a_restore() {
     let refusal = undo(&node, "statefulset/db").unwrap_err();
     assert!(refusal.contains("data-db-0 failed"), "{refusal}");
     assert_eq!(kubectl(&node, "get statefulset db -o=jsonpath={.spec.replicas}"), "0");
+}
+
+/// The pod has started three times. A finalizer keeps it terminating during the undo.
+fn check_running_scale_down_needs_no_trash(node: &Node) {
+    let volume_uid = || kubectl(node, "get pv -o=jsonpath={.items[*].metadata.uid}");
+    let owners = ["-n", "shop", "get", "pvc/data-db-0", "-o=jsonpath={.metadata.ownerReferences[*].kind}"];
+    let before = volume_uid();
+    kubectl(node, r#"patch pod db-0 --type=merge -p {"metadata":{"finalizers":["example.com/wait"]}}"#);
+    kubectl(node, "scale statefulset db --replicas=0");
+    node.eventually(&owners, |kinds| kinds == "Pod");
+    node.eventually(&["-n", "shop", "get", "pod/db-0", "-o=jsonpath={.metadata.deletionTimestamp}"], |time| {
+        !time.is_empty()
+    });
+    undo(node, "statefulset/db --timeout=60s").unwrap();
+    kubectl(node, r#"patch pod db-0 --type=merge -p {"metadata":{"finalizers":null}}"#);
+    node.eventually(&["-n", "shop", "logs", "db-0"], |log| log.trim() == "4");
+    node.eventually(&owners, str::is_empty);
+    assert_eq!(volume_uid(), before);
+}
+
+#[test]
+fn undo_moves_the_data_that_it_replaces_to_the_trash_and_a_purge_removes_it() {
+    let node = node_with_database("whenDeleted");
+    let [repository, passphrase, volumes] =
+        ["repository", "passphrase", "volumes"].map(|name| node.kubeconfig().with_file_name(name));
+    fs::write(&passphrase, "a-passphrase").unwrap();
+    let rows = volumes.join(kubectl(&node, "get pvc data-db-0 -o=jsonpath={.spec.volumeName}")).join("rows");
+    let trashed = || -> Vec<String> {
+        let entries = fs::read_dir(volumes.join(".trash")).unwrap();
+        entries.filter_map(|entry| fs::read_to_string(entry.unwrap().path().join("rows")).ok()).collect()
+    };
+    fs::write(&rows, "old").unwrap();
+    node.shoal(&["backup", "--volumes", text(&repository), "--passphrase-file", text(&passphrase)]);
+    fs::write(&rows, "new").unwrap();
+    kubectl(&node, "delete namespace shop");
+    node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+    node.shoal(&["restore", text(&repository), "--passphrase-file", text(&passphrase), "--namespace", "shop"]);
+    assert_eq!(starts(&node), "2");
+
+    let refusal = undo(&node, "pvc/data-db-0").unwrap_err();
+    assert!(refusal.contains("when no pod or move uses the claim"), "{refusal}");
+    assert_eq!(fs::read_to_string(&rows).unwrap(), "old");
+    kubectl(&node, "scale statefulset db --replicas=0");
+    node.eventually(&["-n", "shop", "get", "pods", "-o=name"], |pods| {
+        pods.is_empty() && undo(&node, "pvc/data-db-0").is_ok()
+    });
+    assert_eq!(trashed(), ["old"]);
+
+    assert!(undo(&node, "--purge pvc/data-db-0").unwrap().contains("volumes: 1"));
+    node.eventually(&["get", "pv", "-o=name"], |names| names.lines().count() == 1);
+    assert!(trashed().is_empty());
+    assert_eq!(fs::read_to_string(&rows).unwrap(), "new");
 }

@@ -14,6 +14,7 @@ use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::owner;
 use shoal_plan::{Plan, Snapshot, write};
+use shoal_procedure::undo::scale::is_protection;
 
 /// The claim templates of a set.
 pub(super) struct VolumeClaims<'a> {
@@ -79,9 +80,15 @@ impl VolumeClaims<'_> {
             let is_free = owner::controller(claim).is_none_or(|one| is_ours(&one.uid));
             let owner = self.owner((!is_wanted).then_some(pod)).filter(|_| is_free);
             let lacks_controller = owner.is_some() && owner::controller(claim).is_none();
-            if lacks_controller || !claim.owner_uids().filter(|uid| is_ours(uid)).eq(owner.map(Object::uid)) {
+            // An undo protects the claim only until its pod is wanted again.
+            let ends_protection = is_wanted && is_protected(claim);
+            if lacks_controller
+                || ends_protection
+                || !claim.owner_uids().filter(|uid| is_ours(uid)).eq(owner.map(Object::uid))
+            {
                 plan.commands.push(owner::edit_references(claim, |references| {
                     references.retain(|one| !is_ours(text(one, "/uid")));
+                    references.retain(|one| !(ends_protection && is_protection(one)));
                     references.extend(owner.map(owner::reference));
                 })?);
             }
@@ -107,4 +114,9 @@ impl VolumeClaims<'_> {
     fn get(&self, name: &str) -> Option<&Arc<Object>> {
         self.snapshot.get(&ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, &self.set.key.namespace, name))
     }
+}
+
+fn is_protected(claim: &Object) -> bool {
+    claim.meta.owner_references.iter().flatten().any(|one| one.kind == "Namespace")
+        && claim.value().is_ok_and(|body| list(&body, "/metadata/ownerReferences").iter().any(is_protection))
 }

@@ -1,16 +1,17 @@
 //! Which data an undo returns after a restore from a backup, and after a scale-down.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Objects, claim, deleted, key, plan, volume};
 use crate::undo::deletion::DeletedGroup;
 use crate::undo::edit::Edit;
 use crate::undo::entry::{DeletionCause, HistoryEntry};
+use crate::undo::purge::{PurgeStep, plan_purge};
 use crate::undo::resources::{
-    CLAIMS, PODS, RECOVERY_REPORT, RECOVERY_REQUEST, STATEFUL_SETS, VOLUME_SOURCE, VOLUME_STATE, VOLUMES,
+    CLAIMS, RECOVERY_REPORT, RECOVERY_REQUEST, STATEFUL_SETS, VOLUME_SOURCE, VOLUME_STATE, VOLUMES,
 };
 use crate::undo::restore::RestoreChoices;
-use crate::undo::scale::ReturningReplicas;
+use crate::undo::scale::{ReturningReplicas, is_protection};
 
 fn reclaimed(revision: u64) -> HistoryEntry {
     deleted(revision, VOLUMES, "pv", DeletionCause::Owner, &volume("data-db-0", "Delete", "deleted"))
@@ -76,10 +77,27 @@ fn undo_of_a_scale_down_needs_the_claims_that_it_deleted() {
         assert_eq!(found, expected, "{current}");
     }
 
-    let owned = json!({ "metadata": { "ownerReferences": [{ "kind": "Pod", "name": "db-1", "uid": "u" }] } });
-    for (pod, expected) in [(json!({ "uid": "u" }), false), (json!({ "uid": "u", "deletionTimestamp": "now" }), true)] {
-        let objects = Objects([(key(PODS, "db-1"), json!({ "metadata": pod }))].into());
-        assert_eq!(returning(1).is_condemned(&owned, &objects), expected);
+    let patch = |name: &str, owners: &Value| {
+        let claim = json!({ "metadata": { "name": name, "ownerReferences": owners } });
+        returning(1).protection_patch(&claim, &Objects::default())
+    };
+    let pod = json!([{ "kind": "Pod" }]);
+    let owners = patch("data-db-1", &pod).unwrap()["metadata"]["ownerReferences"].clone();
+    assert!(owners[0] == pod[0] && is_protection(&owners[1]), "{owners}");
+    for (name, owners) in [("data-db-1", owners), ("data-db-1", json!([])), ("data-db-3", pod)] {
+        assert_eq!(patch(name, &owners), None, "{name} {owners}");
     }
-    assert!(returning(1).is_condemned(&owned, &Objects::default()));
+}
+
+#[test]
+fn purge_of_a_claim_that_exists_again_spares_only_data_that_is_returning() {
+    let deletions = [claim(1, DeletionCause::Request), reclaimed(4)];
+    let group = DeletedGroup::collect(&deletions[0], &deletions);
+    let step = |state: &str| {
+        let restored = (key(CLAIMS, "data-db-0"), json!({ "metadata": { "uid": "data-db-0" } }));
+        let objects = Objects([(key(VOLUMES, "pv"), volume("data-db-0", "Delete", state)), restored].into());
+        plan_purge(&group.members()[0], &objects)
+    };
+    assert_eq!(step("provisioned"), PurgeStep::RemoveData);
+    assert!(matches!(step("populating"), PurgeStep::Wait(_)));
 }
