@@ -75,6 +75,9 @@ fn undo_survives_the_leader_and_waits_for_the_worker_with_the_data() {
     c.shoal(&["undo", "namespace/shop"]);
     has_started(&c, 2);
     assert_eq!(fs::read_dir(w.data.join("volumes/.trash")).unwrap().count(), 0);
+    check_purge_reaches_other_nodes(&b, &c, &mut w);
+    c.apply(WORKLOAD);
+    has_started(&c, 1);
 
     c.shoal(&["config", "set", "undo.max_volume_bytes", "1Ki"]);
     c.kubectl(&["delete", "namespace", "shop", "--wait=false"]);
@@ -82,7 +85,6 @@ fn undo_survives_the_leader_and_waits_for_the_worker_with_the_data() {
         let events = c.try_kubectl(&["get", "events", "-A", "--field-selector=reason=VolumeTrashEvicted"])?;
         if events.contains("claim shop/data") { Ok(()) } else { Err(events) }
     });
-    check_purge_reaches_other_nodes(&b, &c, &mut w);
 }
 
 /// `api` serves the purges. `other` has its own change log, and the worker is down with the data in its trash.
