@@ -1,7 +1,6 @@
 //! Adds blobs to a volume's repository, as packs and indexes in version 2 of restic's format.
 //!
-//! rustic's archiver cannot do this for volumes: it reads a file on one thread, holds a whole directory in memory, and
-//! cannot be given the chunks of a file that is already stored. rustic still restores, checks and prunes the result.
+//! rustic restores, checks and prunes the result. `docs/internals/backups.md` explains why it does not write it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -17,7 +16,7 @@ use rustic_core::{FileType, Id, ReadBackend as _, RusticResult, WriteBackend as 
 use serde::{Deserialize, Serialize};
 
 use crate::backend::ResticBackend;
-use crate::error::Error;
+use crate::error::{Error, failed};
 use shoal_model::json_text;
 
 const PACK_BYTES: usize = 16 << 20;
@@ -95,7 +94,9 @@ impl PackWriter {
         let mut writer =
             Self { backend, key: *Key::from_slice(key), old_trees: BTreeMap::new(), state: Mutex::default() };
         for id in stored(writer.backend.list(FileType::Index))? {
-            for pack in writer.read_index(&id)?.packs.unwrap_or_default() {
+            let index = writer.read_index(&id);
+            let index = index.map_err(|error| failed(format_args!("read index/{}", id.to_hex().as_str()), &error))?;
+            for pack in index.packs.unwrap_or_default() {
                 for blob in pack.blobs {
                     writer.state.get_mut().queue(blob.kind).known.insert(blob.id);
                     if blob.kind == BlobType::Tree {
@@ -216,17 +217,17 @@ impl PackWriter {
 
     /// Returns the nonce, the ciphertext and the MAC. Like [`compress`], it checks its result.
     fn encrypt(&self, plain: &[u8]) -> io::Result<Vec<u8>> {
-        let failed = || io::Error::other("failed to encrypt the data");
+        let error = || io::Error::other("failed to encrypt the data");
         let mut nonce = [0_u8; NONCE_BYTES];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| failed())?;
+        SystemRandom::new().fill(&mut nonce).map_err(|_| error())?;
         let cipher = Aes256CtrPoly1305Aes::new(&self.key);
-        let mut encrypted = cipher.encrypt(Nonce::from_slice(&nonce), plain).map_err(|_| failed())?;
+        let mut encrypted = cipher.encrypt(Nonce::from_slice(&nonce), plain).map_err(|_| error())?;
         encrypted = [nonce.as_slice(), encrypted.as_slice()].concat();
-        if self.decrypt(&encrypted)? == plain { Ok(encrypted) } else { Err(failed()) }
+        if self.decrypt(&encrypted)? == plain { Ok(encrypted) } else { Err(error()) }
     }
 
     fn decrypt(&self, encrypted: &[u8]) -> io::Result<Vec<u8>> {
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "a file of the repository cannot be decrypted");
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the data cannot be decrypted");
         let (nonce, rest) = encrypted.split_at_checked(NONCE_BYTES).ok_or_else(damaged)?;
         let cipher = Aes256CtrPoly1305Aes::new(&self.key);
         cipher.decrypt(Nonce::from_slice(nonce), rest).map_err(|_| damaged())

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nix::libc;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{BackupOptions, ReadSource, ReadSourceEntry, RusticResult};
 
@@ -107,22 +108,44 @@ fn chunks_grow_with_the_volume() {
     }
 }
 
+/// A node does the same at its start. A walk holds a descriptor for each level.
+fn raise_open_files() {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the kernel keeps no pointer to the structure.
+    unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
+        limit.rlim_cur = limit.rlim_max;
+        libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
+    }
+}
+
 #[test]
-fn failed_volume_makes_the_backup_partial() {
+fn deepest_tree_is_restored_and_a_failed_volume_makes_the_backup_partial() {
+    raise_open_files();
     let rig = Rig::new();
-    fs::create_dir(rig.path("deep")).unwrap();
-    for _ in 0..=shoal_transfer::MAX_DEPTH {
+    let add_level = || {
         fs::create_dir(rig.path("outer")).unwrap();
         fs::rename(rig.path("deep"), rig.path("outer/d")).unwrap();
         fs::rename(rig.path("outer"), rig.path("deep")).unwrap();
-    }
+    };
+    fs::write(rig.path("deep"), "text").unwrap();
+    (0..shoal_transfer::MAX_DEPTH).for_each(|_| add_level());
+    let [_, second] = [(); 2].map(|()| rig.back_up(&["deep"]).unwrap());
+    assert_eq!(rig.read_bytes.load(Ordering::Relaxed), 4);
+    rig.repository.prune(|backups| expired_overall(backups, 1)).unwrap();
+    assert_eq!(rig.problems(), [""; 0]);
+    assert_eq!(digest(&rig.restore(&second, "restored").unwrap()), digest(&rig.path("deep")));
+
+    add_level();
     let backup = rig.back_up(&["deep", "unreachable", "deleted"]).unwrap();
-    shoal_world::directory::remove(&rig.path("deep")).unwrap();
+    for name in ["deep", "restored"] {
+        shoal_world::directory::remove(&rig.path(name)).unwrap();
+    }
     let mut reasons: Vec<_> = backup.missing.iter().map(|volume| &volume.reason).collect();
     reasons.sort();
     assert!(reasons[0].contains("nested") && reasons[1] == "node unreachable: no route", "{reasons:?}");
     assert_eq!((backup.is_complete(), backup.volumes.len(), &*backup.skipped[0].name), (false, 0, "deleted"));
-    assert_eq!(rig.files("volumes/deep/snapshots"), [], "an incomplete snapshot is not written");
+    assert_eq!(rig.files("volumes/deep/snapshots").len(), 1, "an incomplete snapshot is not written");
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub struct VolumeKey(Bytes);
 pub struct VolumeRepository {
     pub(crate) backend: Arc<ResticBackend>,
     pub(crate) credentials: Credentials,
-    key: [u8; 64],
+    pub(crate) key: [u8; 64],
 }
 
 /// A backup of one volume that has no snapshot yet. All methods block.
@@ -106,8 +106,8 @@ impl VolumeRepository {
         Ok(StartedSave(VolumeSource::new(packs, previous.map(|one| one.tree), chunk_bytes(total_bytes) as usize)))
     }
 
-    /// Writes a snapshot into the empty directory `destination`, or creates the image file `destination`. The caller
-    /// syncs the result, and removes it after an error.
+    /// Writes a snapshot into the directory or to the image file `destination`, which may hold only an interrupted
+    /// restore of the same snapshot. The caller syncs the result.
     pub fn restore(&self, content: &SavedContent, destination: &Path, meter: &ByteMeter) -> Result<(), Error> {
         extract(&self.open()?.to_indexed()?, tree_id(content)?, destination, meter)
     }

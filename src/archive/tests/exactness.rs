@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
-use rustic_core::{BackupOptions, PathList};
+use rustic_core::repofile::BlobType;
+use rustic_core::{BackupOptions, BlobId, PathList};
 
 use super::rig::{Rig, digest, fill, noise};
 use crate::directory::DirectoryStore;
+use crate::packs::PackWriter;
 use crate::source::VolumeCapture;
 use crate::volume::{VolumeRepository, new_snapshot};
 use shoal_model::Timestamp;
@@ -68,9 +70,9 @@ fn nothing_is_inherited_from_the_archiver_of_older_releases() {
 }
 
 #[test]
-fn deep_and_wide_trees_attribute_names_and_reserved_space_are_restored() {
+fn wide_trees_attribute_names_and_reserved_space_are_restored() {
     let rig = Rig::new();
-    fs::create_dir_all(rig.path("data").join("d/".repeat(300))).unwrap();
+    fs::create_dir(rig.path("data")).unwrap();
     // The tree has several compressed parts.
     (0..2500).for_each(|nth| fs::write(rig.path(&format!("data/{nth:0250}")), "x").unwrap());
     let log = File::create(rig.path("data/log")).unwrap();
@@ -83,6 +85,26 @@ fn deep_and_wide_trees_attribute_names_and_reserved_space_are_restored() {
     assert_restored_exactly(&rig);
     assert_eq!(rig.read_bytes.load(Ordering::Relaxed), 0);
     assert!(fs::metadata(rig.path("restored/log")).unwrap().blocks() * 512 >= 1 << 20);
+}
+
+#[test]
+fn interrupted_backup_leaves_an_index_of_its_written_packs_only() {
+    let rig = Rig::new();
+    fs::create_dir(rig.path("data")).unwrap();
+    bytes_read_by_backup(&rig);
+    let volume = volume(&rig);
+    let open = || PackWriter::open(volume.backend.clone(), &volume.key).unwrap();
+    let interrupted = open();
+    // Two full packs and one more chunk.
+    let ids: Vec<_> = (0..=20_000_usize).map(|nth| interrupted.add_chunk(&nth.to_le_bytes()).unwrap()).collect();
+    let next = open();
+    assert_eq!(ids.iter().position(|id| !next.has(BlobType::Data, id)), Some(20_000));
+    let rustic = volume.open().unwrap().to_indexed().unwrap();
+    for nth in [0_usize, 9_999, 10_000, 19_999] {
+        let chunk = rustic.get_blob_cached(&BlobId::from(ids[nth]), BlobType::Data).unwrap();
+        assert_eq!(chunk.to_vec(), nth.to_le_bytes());
+    }
+    assert_eq!(rig.problems(), [""; 0]);
 }
 
 #[test]

@@ -73,8 +73,12 @@ fn restic_checks_and_restores_the_repository() {
     let rig = Rig::new();
     fill(&rig.path("data"));
     rig.back_up(&["data"]).unwrap();
-    fs::write(rig.path("data/large"), noise(1, 2 << 20)).unwrap();
+    // Several packs, and a tree of several Zstandard frames.
+    fs::write(rig.path("data/large"), noise(1, 20 << 20)).unwrap();
+    (0..2500).for_each(|nth| fs::write(rig.path(&format!("data/{nth:0250}")), "x").unwrap());
     let backup = rig.back_up(&["data"]).unwrap();
+    // Pruning rewrites the indexes.
+    restic(rig.path("repo/volumes/data").to_str().unwrap(), &["check", "--read-data"]);
     rig.repository.prune(|backups| expired_overall(backups, 1)).unwrap();
     let path = |relative| rig.path(relative).display().to_string();
     for repository in ["repo/cluster", "repo/volumes/data"] {
