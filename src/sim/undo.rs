@@ -48,10 +48,10 @@ pub fn run(seed: u64) -> (Result<String, Breach>, String) {
     let planted = std::env::var("SHOAL_MUTANT").unwrap_or_default();
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let roots = [key(NAMESPACES, "", NAMESPACE), key(DEFINITIONS, "", DATABASES), key(DATABASES, NAMESPACE, "main")];
+    let set = key(STATEFUL_SETS, NAMESPACE, "db");
     let mut trace = Vec::new();
     let mut crashes = 0;
     let plain = roots.iter().flat_map(|root| [(root, false, false), (root, true, false)]);
-    let set = key(STATEFUL_SETS, NAMESPACE, "db");
     let scaled = std::iter::repeat_n((&set, false, false), SCALE_DOWNS);
     for (root, is_name_taken, has_backup) in plain.chain(roots.first().map(|root| (root, false, true))).chain(scaled) {
         let rng = ChaCha8Rng::seed_from_u64(rng.next_u64());
