@@ -21,7 +21,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// How a node's data relates to a saved version. A restore prefers the node with the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Holding {
+pub(super) enum HeldData {
     Nothing,
     Staged,
     /// A volume of this name was created anew, and is empty.
@@ -32,7 +32,7 @@ pub(super) enum Holding {
     Same,
 }
 
-impl Holding {
+impl HeldData {
     pub(super) fn of(survey: &NodeSurvey, name: &str, saved: Option<&SavedVolume>) -> Self {
         let copy = |place| survey.copies.get(name)?.iter().find(|copy| copy.place == place);
         if !survey.present.contains(name) {
@@ -49,17 +49,17 @@ impl Holding {
     }
 }
 
-/// The nodes for the placement. A volume is present only on those with the best [`Holding`] of it.
+/// The nodes for the placement. A volume is present only on those with the best [`HeldData`] of it.
 pub(super) fn candidates(
     surveys: &BTreeMap<String, NodeSurvey>,
     versions: &BTreeMap<String, SavedVolume>,
     current: &VolumeInventory,
 ) -> BTreeMap<String, SurveyedNode> {
-    let holding = |survey: &NodeSurvey, name: &str| Holding::of(survey, name, versions.get(name));
+    let holding = |survey: &NodeSurvey, name: &str| HeldData::of(survey, name, versions.get(name));
     let nodes = surveys.iter().map(|(node, survey)| {
         let is_best = |name: &&String| {
             let own = holding(survey, name);
-            own != Holding::Nothing && surveys.values().all(|other| holding(other, name) <= own)
+            own != HeldData::Nothing && surveys.values().all(|other| holding(other, name) <= own)
         };
         let present = survey.present.iter().chain(survey.copies.keys()).filter(is_best).cloned().collect_tree();
         let is_schedulable = current.nodes.get(node) == Some(&true);
@@ -165,18 +165,18 @@ mod tests {
         let versions = BTreeMap::from([("v".to_owned(), saved)]);
         let mut surveys = BTreeMap::new();
         for (node, survey, holding) in [
-            ("a", survey(CopyPlace::Staged, 1), Holding::Staged),
-            ("b", NodeSurvey { empty: ["v".into()].into(), ..survey(CopyPlace::Live, 2) }, Holding::Blank),
-            ("c", survey(CopyPlace::Live, 2), Holding::Unrelated),
-            ("d", survey(CopyPlace::Live, 1), Holding::Same),
+            ("a", survey(CopyPlace::Staged, 1), HeldData::Staged),
+            ("b", NodeSurvey { empty: ["v".into()].into(), ..survey(CopyPlace::Live, 2) }, HeldData::Blank),
+            ("c", survey(CopyPlace::Live, 2), HeldData::Unrelated),
+            ("d", survey(CopyPlace::Live, 1), HeldData::Same),
         ] {
-            assert_eq!(Holding::of(&survey, "v", versions.get("v")), holding);
+            assert_eq!(HeldData::of(&survey, "v", versions.get("v")), holding);
             surveys.insert(node.to_owned(), survey);
             let mut nodes = candidates(&surveys, &versions, &VolumeInventory::default());
             nodes.retain(|_, node| !node.present.is_empty());
             assert_eq!(nodes.into_keys().collect::<String>(), node);
         }
-        assert_eq!(Holding::of(&survey(CopyPlace::Live, 0), "v", versions.get("v")), Holding::Same);
+        assert_eq!(HeldData::of(&survey(CopyPlace::Live, 0), "v", versions.get("v")), HeldData::Same);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::access::ApiHosts;
 use super::progress::describe_size;
-use super::survey::{Holding, MAX_PARALLEL_SURVEYS, candidates, describe_trashed, trash_problem, trashed_after};
+use super::survey::{HeldData, MAX_PARALLEL_SURVEYS, candidates, describe_trashed, trash_problem, trashed_after};
 use super::versions::ChosenBackup;
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
@@ -142,12 +142,12 @@ impl<'a> VolumeRestore<'a> {
         let HostedVolume { name, claim, node, .. } = &volume;
         let version = self.versions.get(name);
         let survey = self.surveys.get(node);
-        let holding = survey.map(|survey| Holding::of(survey, name, version));
+        let holding = survey.map(|survey| HeldData::of(survey, name, version));
         let is_excluded = version.is_none() && saved.excludes(&volume);
         let selection = flags.overwrite_volumes.as_deref().filter(|names| !(is_excluded && names.is_empty()));
         let mut decision = decide(flags.selects(selection, claim), &volume, survey, version.is_some(), current);
-        if decision == Ok(VolumeAction::Keep) && matches!(holding, Some(Holding::Blank | Holding::Unrelated)) {
-            if holding == Some(Holding::Blank)
+        if decision == Ok(VolumeAction::Keep) && matches!(holding, Some(HeldData::Blank | HeldData::Unrelated)) {
+            if holding == Some(HeldData::Blank)
                 && decide(true, &volume, survey, true, current).is_ok()
                 && trash_problem(self.hosts, node, std::slice::from_ref(&volume)).await.is_none()
             {
@@ -162,7 +162,7 @@ impl<'a> VolumeRestore<'a> {
             let newer = trashed_after(survey, name, self.saved_time(name));
             self.notes.extend(newer.into_iter().map(|copy| describe_trashed(holder, &volume, "newer", copy)));
         }
-        if is_excluded && matches!(holding, Some(Holding::Nothing | Holding::Staged)) {
+        if is_excluded && matches!(holding, Some(HeldData::Nothing | HeldData::Staged)) {
             self.notes.push(format!(
                 "volume {name} ({claim}) was left out of the backup and has no data; its pods wait until the claim is \
                  recreated"
