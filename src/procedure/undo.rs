@@ -4,7 +4,7 @@
 //! - `edit` reduces an update to the fields that it changed, lists them, and reverts them.
 //! - `deletion` finds everything that one deletion removed, and `scale` the claims that an update removed.
 //! - `restore` plans the next steps that bring it back, and `body` derives the objects that those steps write.
-//! - `data` tells whether a live volume has the data of a deletion.
+//! - `deleted_data` tells whether a live volume has the data of a deletion.
 //! - `purge` plans the removal of volume data, and `retention` selects the entries that expire.
 //! - `report` is the API's response.
 //!
@@ -12,7 +12,7 @@
 //! it is run again.
 
 pub mod body;
-pub mod data;
+pub mod deleted_data;
 pub mod deletion;
 pub mod edit;
 pub mod entry;

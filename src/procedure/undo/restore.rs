@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::data::DeletedData;
+use super::deleted_data::DeletedData;
 use super::deletion::{DeletedGroup, DeletedMember, MemberRelation};
 use super::entry::HistoryEntry;
 use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES};

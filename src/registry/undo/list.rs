@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::rows::{self, home};
 use super::session::UndoSession;
 use shoal_kube::status::Status;
-use shoal_procedure::undo::data::is_left_in_trash;
+use shoal_procedure::undo::deleted_data::is_left_in_trash;
 use shoal_procedure::undo::deletion::DeletedGroup;
 use shoal_procedure::undo::edit::{Edit, EditedField};
 use shoal_procedure::undo::entry::{HistoryEntry, RowKind, RowName};
