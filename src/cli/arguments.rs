@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod backup;
+pub mod bucket;
 pub mod bench;
 pub mod chaos;
 pub mod cluster;

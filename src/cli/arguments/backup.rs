@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::ClientFlags;
+use super::bucket::S3Flags;
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
 
@@ -74,17 +75,6 @@ pub struct BackupFlags {
     /// The repository to `list`, `verify` or `prune`
     #[arg(value_name = "REPOSITORY")]
     pub repository: Option<PathBuf>,
-}
-
-/// Flags for a repository in an S3 bucket.
-#[derive(Debug, Args)]
-pub struct S3Flags {
-    /// File with the keys, in the format of AWS credentials files [default: $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY]
-    #[arg(long, value_name = "FILE")]
-    pub s3_credentials_file: Option<PathBuf>,
-    /// PEM file with the CA of the S3 endpoint [default: the system trust store]
-    #[arg(long, value_name = "FILE")]
-    pub s3_ca_file: Option<PathBuf>,
 }
 
 /// Flags of `shoal restore`.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::backup::S3Flags;
+use super::bucket::S3Flags;
 
 /// What to do with local volumes.
 #[derive(Debug, Subcommand)]

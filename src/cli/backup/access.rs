@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::progress::{PhaseProgress, describe_size};
-use crate::arguments::backup::S3Flags;
+use crate::arguments::bucket::S3Flags;
 use crate::client::{Session, escape};
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::live_node;
