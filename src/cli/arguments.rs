@@ -2,8 +2,8 @@
 
 pub mod access;
 pub mod backup;
-pub mod bucket;
 pub mod bench;
+pub mod bucket;
 pub mod chaos;
 pub mod cluster;
 pub mod config;
