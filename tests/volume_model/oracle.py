@@ -52,7 +52,7 @@ class Volume:
 
     def purge(self):
         """Returns the nodes whose trash must no longer have this volume."""
-        nodes, self.deleted_on = set() if self.exists else self.deleted_on, set()
+        nodes, self.deleted_on = self.deleted_on | {self.node}, set()
         for copy in self.trashed():
             copy.key = None
             if copy.node in nodes:

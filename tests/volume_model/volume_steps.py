@@ -6,7 +6,7 @@ import trees
 from checks import require, wait_for
 from oracle import Copy
 
-from api import SNAPSHOT_GROUP, claims, snapshots
+from api import SNAPSHOT_GROUP, VOLUMES, claims, snapshots
 
 
 def write(scenario, volume):
@@ -117,9 +117,9 @@ def purge(scenario, volume):
     scenario.cluster.succeed("undo", "--purge", "pvc/data", "-n", volume.namespace)
     scenario.kill_if_due()
     require(not scenario.api.history(volume.namespace), "message", "the claim still has a history")
-    if not volume.exists:
-        # A PersistentVolume carries the request to the node.
-        scenario.api.wait_for_release(volume.namespace, volume.name)
+    # Temporary PersistentVolumes carry the request to the nodes.
+    claimed = sum(other.exists for other in scenario.oracle.volumes)
+    wait_for("the end of the purge", lambda: len(scenario.api.get(VOLUMES)["items"]) == claimed)
     for node in volume.purge():
         left = list(scenario.cluster.nodes[node].volumes.glob(f".trash/{volume.name}*"))
         require(not left, "message", f"the purge has left {left}")
