@@ -89,7 +89,7 @@ pub(super) async fn run(session: &Session, flags: &VolumeCopiesFlags, filter: &C
         eprintln!("warning: the data of volume {name} ({}) is missing from its node", claim_of(volume));
     }
     for name in unsaved {
-        eprintln!("warning: all backups of volume {name} are of other data than it has now; take a new backup");
+        eprintln!("warning: all backups of volume {name} hold other data; restore one, or take a new backup");
     }
     if others.iter().any(|copy| copy.claim.is_empty()) {
         eprintln!("note: some data belongs to no known claim; `shoal volume copies -A` lists it");
