@@ -145,7 +145,10 @@ fn copies_need_an_administrator(voter: &Machine, kubeconfig: &str) {
     voter.shoal(&["user", "create", "jane", "--output", kubeconfig]);
     for [verb, flag] in [["copies", "-o=json"], ["recover", "--copy=1"]] {
         let refusal = voter.try_shoal(&["volume", verb, "data-db-0", flag, "--kubeconfig", kubeconfig]);
-        assert!(refusal.as_ref().is_err_and(|why| why.contains("only cluster administrators")), "{refusal:?}");
+        assert!(
+            refusal.as_ref().is_err_and(|why| why.contains("forbidden") && why.contains("/shoal/v1/")),
+            "{refusal:?}"
+        );
     }
 }
 
