@@ -42,6 +42,9 @@ fn the_objects_show_what_the_table_decides() {
         ("default-scheduler", "create", "secrets", "", "a", false),
         ("shoal", "create", "secrets", "", "kube-system", true),
         ("shoal", "create", "secrets", "", "a", false),
+        ("shoal", "create", "pods", "", "kube-system", true),
+        ("shoal", "create", "pods", "", "a", false),
+        ("shoal", "delete", "pods", "", "kube-system", false),
         ("stranger", "create", "events", "", "a", false),
     ] {
         let access = Access::Object { verb, group: "", resource, subresource, namespace, name: "" };
