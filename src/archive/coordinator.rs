@@ -153,7 +153,8 @@ impl<'a> BackupCoordinator<'a> {
     /// Releases the lease without blocking an asynchronous thread.
     pub async fn release(self) {
         let lease = self.lease;
-        let _ = spawn_blocking(move || drop(lease)).await;
+        // After a failure, the blocking work for another node may still share the lease when the process exits.
+        let _ = spawn_blocking(move || lease.release()).await;
     }
 
     async fn save_node(&self, id: &str, groups: Vec<Vec<HostedVolume>>) -> Result<Vec<VolumeResult>, Error> {

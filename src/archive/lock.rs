@@ -82,12 +82,17 @@ impl RepositoryLock {
     pub(crate) fn confirm(&self) -> io::Result<()> {
         self.guarded.renew()
     }
+
+    /// Ends the lock although others may still refer to it. Their later changes fail.
+    pub(crate) fn release(&self) {
+        let _ = self.stop.send(());
+        let _ = self.finished.lock().recv_timeout(RELEASE_TIMEOUT);
+    }
 }
 
 impl Drop for RepositoryLock {
     fn drop(&mut self) {
-        let _ = self.stop.send(());
-        let _ = self.finished.lock().recv_timeout(RELEASE_TIMEOUT);
+        self.release();
     }
 }
 
@@ -189,6 +194,16 @@ mod tests {
     use super::*;
     use crate::directory::DirectoryStore;
     use crate::s3::REQUEST_TIMEOUT;
+
+    #[test]
+    fn released_lock_is_removed_and_refuses_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let store: Arc<dyn FileStore> = Arc::new(DirectoryStore(dir.path().join("repo")));
+        let lock = RepositoryLock::acquire(&store, LockMode::Shared).unwrap();
+        lock.release();
+        lock.store().write("data/file", "x".into()).unwrap_err();
+        assert!(store.list(LOCKS).unwrap().is_empty());
+    }
 
     #[test]
     fn lock_survives_an_outage_unless_it_may_have_been_broken() {

@@ -43,6 +43,14 @@ pub struct BackupRepository {
 /// Protects the repository from pruning while it exists. Dropping it blocks.
 pub struct RepositoryLease(Option<RepositoryLock>);
 
+impl RepositoryLease {
+    pub(crate) fn release(&self) {
+        if let Some(lock) = &self.0 {
+            lock.release();
+        }
+    }
+}
+
 impl BackupRepository {
     /// Opens the repository at `location`. With `may_create`, a missing repository is created.
     pub fn open(location: &RepositoryLocation, secrets: &RepositorySecrets, may_create: bool) -> Result<Self, Error> {

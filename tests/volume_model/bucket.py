@@ -1,6 +1,7 @@
 """An S3 bucket in memory that fails on request. It checks no signatures; the soak step backup-storage covers those."""
 
 import threading
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -62,6 +63,11 @@ class Bucket(ThreadingHTTPServer):
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
+
+    def handle(self):
+        # A command that fails exits with requests in progress.
+        with suppress(ConnectionError):
+            super().handle()
 
     def serve(self):
         url, length = urlsplit(self.path), int(self.headers.get("Content-Length", 0))

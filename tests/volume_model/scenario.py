@@ -91,6 +91,10 @@ class Scenario:
     def listing(self):
         return self.query("backup", "list", *self.repository)["items"]
 
+    def check_locks(self):
+        locks = [key for key in list(self.bucket.objects) if key.startswith("locks/")]
+        require(not locks, "progress", f"a command has left {locks}, which prevents pruning")
+
     def check_disks(self):
         """Each volume is on its node only, with exactly its data, and no promised copy is missing or changed."""
         for name, node in self.cluster.nodes.items():

@@ -97,6 +97,7 @@ def run_seed(cluster, bucket, seed):
         cluster.transcript.append(f"-- {done[-1]} of {volume.namespace} ({volume.name} on {volume.node}){place}")
         OPERATIONS[name].run(scenario, volume)
         scenario.check_disks()
+        scenario.check_locks()
     backup_steps.verify(scenario)
     scenario.clean_up()
     return done
