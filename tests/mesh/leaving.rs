@@ -20,6 +20,9 @@ fn a_node_that_left_is_gone_and_what_it_kept_opens_nothing() {
     let token = a.token(&[]);
     let mut b = Machine::joined(&segment, "b", "hollow", &a, &token);
     let mut c = Machine::joined(&segment, "c", "hollow", &a, &token);
+    // A copy from the middle of the promotion has the CA key and no voter's certificate, so it would issue itself one.
+    // Only a rotation of the CA excludes that.
+    wait_until("c is a voter", PATIENCE, || same(a.voters()?.contains("c"), true));
     let copy = segment.dir().join("copy");
     c.copy_data(&copy);
     let certificate = copy.join("pki/node.pem");
