@@ -24,9 +24,9 @@ const MEASURE_TIMEOUT: Duration = Duration::from_mins(30);
 pub(super) enum HeldData {
     Nothing,
     Staged,
-    /// A volume of this name was created anew, and is empty.
+    /// A volume of this name was recreated, and is empty.
     Blank,
-    /// A volume of this name was created anew, and has files.
+    /// A volume of this name was recreated, and has files.
     Unrelated,
     /// The saved data at some time. Data whose identity is unknown counts as this.
     Same,
