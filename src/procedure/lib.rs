@@ -1,6 +1,7 @@
 //! Pure planners of procedures that take several steps on several nodes.
 
 pub mod copies;
+pub mod image_catalog;
 pub mod undo;
 pub mod upgrade;
 pub mod volume_move;
