@@ -1,6 +1,7 @@
 //! `shoal image`: the images of the running node. `all_nodes` imports on every node; `progress` prints progress.
 
 mod all_nodes;
+mod input;
 mod progress;
 
 use std::path::Path;
@@ -13,25 +14,21 @@ use super::client;
 use super::control::{self, Listed, LocalRequest};
 use super::failure::Failure;
 use super::started;
+use input::ArchiveInput;
 use progress::ProgressLine;
 use shoal_actors::agent::images::PruneReport;
 
 /// Runs the command.
 pub fn run(flags: &ImageFlags) -> Result<ExitCode, Failure> {
-    if let ImageCommand::Import { archive, all_nodes, kubeconfig, context, server } = &flags.command {
-        if !archive.is_file() {
-            return Err(Failure::new(format!("failed to import {}: no such file", archive.display())));
-        }
-        if *all_nodes {
-            let api = ClientFlags {
-                kubeconfig: kubeconfig.clone(),
-                context: context.clone(),
-                data: flags.node.data.as_ref().map(Into::into),
-                server: server.clone(),
-                namespace: None,
-            };
-            return client::run(all_nodes::import(&api, archive));
-        }
+    if let ImageCommand::Import { archive, all_nodes: true, kubeconfig, context, server } = &flags.command {
+        let api = ClientFlags {
+            kubeconfig: kubeconfig.clone(),
+            context: context.clone(),
+            data: flags.node.data.as_ref().map(Into::into),
+            server: server.clone(),
+            namespace: None,
+        };
+        return client::run(all_nodes::import(&api, &ArchiveInput::open(archive)?));
     }
     let settings = started::settings(flags.node.config.as_deref(), flags.node.data.as_deref())?;
     client::run(run_locally(&settings.run, &flags.command))
@@ -49,14 +46,7 @@ async fn run_locally(run: &Path, command: &ImageCommand) -> Result<ExitCode, Fai
                 print(&images);
             }
         }
-        ImageCommand::Import { archive, .. } => {
-            let path = std::path::absolute(archive)?;
-            let (request, poll) = (LocalRequest::Import(path.clone()), LocalRequest::ImportProgress(path));
-            for image in transfer(run, &request, &poll, &format!("{}: reading", archive.display())).await? {
-                let names = if image.names.is_empty() { vec![image.id] } else { image.names };
-                names.iter().for_each(|name| println!("{name} imported"));
-            }
-        }
+        ImageCommand::Import { archive, .. } => import(run, &ArchiveInput::open(archive)?).await?,
         ImageCommand::Pull { names } => return Ok(pull(run, names).await),
         ImageCommand::Prune { all, dry_run, output } => return prune(run, *all, *dry_run, output).await,
         ImageCommand::Rm { name } => {
@@ -65,6 +55,22 @@ async fn run_locally(run: &Path, command: &ImageCommand) -> Result<ExitCode, Fai
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn import(run: &Path, archive: &ArchiveInput) -> Result<(), Failure> {
+    let request = LocalRequest::Import(archive.path.clone());
+    let poll = LocalRequest::ImportProgress(archive.path.clone());
+    let label = format!("{}: reading", archive.name);
+    let architectures = [shoal_runtime::images::configuration::architecture()];
+    let (images, warnings) =
+        tokio::join!(transfer(run, &request, &poll, &label), archive.platform_warnings(&architectures));
+    for image in images? {
+        let names = if image.names.is_empty() { vec![image.id] } else { image.names };
+        names.iter().for_each(|name| println!("{name} imported"));
+        names.iter().filter_map(|name| input::pull_policy_note(name)).for_each(|note| eprintln!("note: {note}"));
+    }
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    Ok(())
 }
 
 /// A failed pull does not stop the following ones.

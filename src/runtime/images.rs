@@ -7,6 +7,7 @@
 //! running binary.
 
 pub mod archive;
+pub mod archive_platforms;
 pub mod blob;
 pub mod configuration;
 pub mod digest;

@@ -3,13 +3,13 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use http::{Request, header};
 
+use super::input::{self, ArchiveInput};
 use super::progress::{self, ProgressLine};
 use crate::arguments::ClientFlags;
 use crate::client::{JSON, Session};
@@ -34,9 +34,9 @@ struct Distribution {
 }
 
 /// Runs the command. It fails if any node does.
-pub async fn import(flags: &ClientFlags, archive: &Path) -> Result<ExitCode, Failure> {
+pub async fn import(flags: &ClientFlags, archive: &ArchiveInput) -> Result<ExitCode, Failure> {
     let file =
-        File::open(archive).map_err(|error| Failure::new(format!("cannot read {}: {error}", archive.display())))?;
+        File::open(&archive.path).map_err(|error| Failure::new(format!("cannot read {}: {error}", archive.name)))?;
     let size_bytes = file.metadata()?.len();
     let session = Session::open(flags).await?;
     // Only administrators may read this: other users get one error instead of one for each node.
@@ -53,15 +53,21 @@ pub async fn import(flags: &ClientFlags, archive: &Path) -> Result<ExitCode, Fai
             Ok(images) => images.iter().for_each(|image| println!("{name}: {image} imported")),
             Err(failure) => eprintln!("{name}: failed: {}", failure.message()),
         }
-        usize::from(result.is_ok())
+        result.ok()
     });
     let total_bytes = size_bytes.saturating_mul(names.len() as u64);
     let describe = async || {
         let sent = progress::describe(TransferProgress { done_bytes: distribution.sent_bytes.get(), total_bytes });
         Some(format!("{} of {} nodes finished; uploading {sent}", finished.get(), names.len()))
     };
-    let results: Vec<usize> = line.show_during(uploads.buffer_unordered(CONCURRENT_NODES).collect(), describe).await;
-    let succeeded: usize = results.iter().sum();
+    let architectures = architectures(&nodes);
+    let uploads = uploads.buffer_unordered(CONCURRENT_NODES).collect::<Vec<Option<Vec<String>>>>();
+    let (results, warnings) =
+        tokio::join!(line.show_during(uploads, describe), archive.platform_warnings(&architectures));
+    let imported = results.iter().flatten().take(1).flatten();
+    imported.filter_map(|image| input::pull_policy_note(image)).for_each(|note| eprintln!("note: {note}"));
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let succeeded = results.iter().flatten().count();
     println!("imported on {succeeded} of {} nodes", names.len());
     Ok(if succeeded == names.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -129,6 +135,17 @@ impl Distribution {
         let response = tokio::time::timeout(REQUEST_TIMEOUT, self.session.client.request(request)).await;
         response.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())))
     }
+}
+
+/// The distinct architectures in a list of Nodes.
+fn architectures(nodes: &serde_json::Value) -> Vec<&str> {
+    let mut found = Vec::new();
+    for architecture in list(nodes, "/items").iter().map(|node| text(node, "/status/nodeInfo/architecture")) {
+        if !architecture.is_empty() && !found.contains(&architecture) {
+            found.push(architecture);
+        }
+    }
+    found
 }
 
 fn is_temporary(error: &kube::Error) -> bool {

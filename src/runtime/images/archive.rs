@@ -15,11 +15,11 @@ use super::reference::normalize;
 use super::tar_reader;
 
 /// Files in an archive, at most.
-const FILES: u64 = 10_000;
+pub(super) const FILES: u64 = 10_000;
 /// Images in an archive, at most.
 const IMAGES: usize = 256;
 /// Largest archive, uncompressed.
-const ARCHIVE_BYTES: u64 = 64 << 30;
+pub(super) const ARCHIVE_BYTES: u64 = 64 << 30;
 
 /// An image in an unpacked archive.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,6 +12,17 @@ pub(super) struct Platform {
 }
 
 impl Platform {
+    /// Whether it names an architecture. The attestations of BuildKit have `unknown`.
+    pub fn is_known(&self) -> bool {
+        !matches!(self.architecture.as_str(), "" | "unknown")
+    }
+
+    /// For example `linux/arm/v7`.
+    pub fn name(&self) -> String {
+        let variant = self.variant.as_deref().unwrap_or_default();
+        format!("{}/{}/{variant}", self.os, self.architecture).trim_matches('/').to_owned()
+    }
+
     /// The preference for this platform on a machine of `architecture`; lower is better. `None` if it does not run there.
     ///
     /// Only the baseline of an architecture matches: `amd64/v3` needs instructions that not every CPU has.
