@@ -1,8 +1,8 @@
-//! `shoal image`: the images of the running node. `all_nodes` imports on every node; `progress` prints progress.
+//! `shoal image`: the images of the running node. `all_nodes` imports on every node.
+//! Pushed images are in `shoal_client::image`.
 
 mod all_nodes;
 mod input;
-mod progress;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -15,8 +15,10 @@ use super::control::{self, Listed, LocalRequest};
 use super::failure::Failure;
 use super::started;
 use input::ArchiveInput;
-use progress::ProgressLine;
 use shoal_actors::agent::images::PruneReport;
+use shoal_client::image::progress::{self, ProgressLine, size};
+use shoal_client::image::{manage, run_push};
+use shoal_runtime::images::progress::TransferProgress;
 
 /// Runs the command.
 pub fn run(flags: &ImageFlags) -> Result<ExitCode, Failure> {
@@ -30,15 +32,20 @@ pub fn run(flags: &ImageFlags) -> Result<ExitCode, Failure> {
         };
         return client::run(all_nodes::import(&api, &ArchiveInput::open(archive)?));
     }
-    let settings = started::settings(flags.node.config.as_deref(), flags.node.data.as_deref())?;
-    client::run(run_locally(&settings.run, &flags.command))
+    client::run(dispatch(flags))
 }
 
-async fn run_locally(run: &Path, command: &ImageCommand) -> Result<ExitCode, Failure> {
-    match command {
-        ImageCommand::List(output) => {
-            let images: Vec<Listed> = control::ask(run, &LocalRequest::Images).await?;
-            if output.is_json() {
+async fn dispatch(flags: &ImageFlags) -> Result<ExitCode, Failure> {
+    let data = flags.node.data.as_deref();
+    let run = || started::settings(flags.node.config.as_deref(), data).map(|settings| settings.run);
+    match &flags.command {
+        ImageCommand::Push(push) => return run_push(push, data).await,
+        ImageCommand::Share(share) => return manage::share(share, data).await,
+        ImageCommand::List(list) if list.pushed => return manage::list(list, data).await,
+        ImageCommand::Rm(remove) if remove.pushed => return manage::remove(remove, data).await,
+        ImageCommand::List(list) => {
+            let images: Vec<Listed> = control::ask(&run()?, &LocalRequest::Images).await?;
+            if list.output.is_json() {
                 let item =
                     |image: &Listed| json!({ "id": image.id, "names": image.names, "sizeBytes": image.size_bytes });
                 std::println!("{:#}", json!({ "items": images.iter().map(item).collect::<Vec<_>>() }));
@@ -46,12 +53,12 @@ async fn run_locally(run: &Path, command: &ImageCommand) -> Result<ExitCode, Fai
                 print(&images);
             }
         }
-        ImageCommand::Import { archive, .. } => import(run, &ArchiveInput::open(archive)?).await?,
-        ImageCommand::Pull { names } => return Ok(pull(run, names).await),
-        ImageCommand::Prune { all, dry_run, output } => return prune(run, *all, *dry_run, output).await,
-        ImageCommand::Rm { name } => {
-            control::ask::<Vec<Listed>>(run, &LocalRequest::Remove(name.clone())).await?;
-            println!("{name} removed");
+        ImageCommand::Import { archive, .. } => import(&run()?, &ArchiveInput::open(archive)?).await?,
+        ImageCommand::Pull { names } => return Ok(pull(&run()?, names).await),
+        ImageCommand::Prune { all, dry_run, output } => return prune(&run()?, *all, *dry_run, output).await,
+        ImageCommand::Rm(remove) => {
+            control::ask::<Vec<Listed>>(&run()?, &LocalRequest::Remove(remove.name.clone())).await?;
+            println!("{} removed", remove.name);
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -126,8 +133,8 @@ async fn transfer(
 ) -> Result<Vec<Listed>, Failure> {
     let line = ProgressLine::default();
     let describe = async || {
-        let read = control::ask(run, poll).await.ok()?;
-        Some(format!("{label} {}", progress::describe(read)))
+        let read: TransferProgress = control::ask(run, poll).await.ok()?;
+        Some(format!("{label} {}", progress::describe(read.done_bytes, read.total_bytes)))
     };
     line.show_during(control::ask_if_supported(run, request), describe).await?.ok_or_else(outdated_node)
 }
@@ -145,10 +152,4 @@ fn print(images: &[Listed]) {
             println!("{name:<width$}   {id:<12}   {}", size(image.size_bytes));
         }
     }
-}
-
-fn size(bytes: u64) -> String {
-    let units = [("Gi", 1u64 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
-    let unit = units.iter().find(|(_, factor)| bytes >= *factor);
-    unit.map_or_else(|| bytes.to_string(), |(unit, factor)| format!("{}{unit}", bytes / factor))
 }

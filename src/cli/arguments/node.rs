@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use shoal_client::image::arguments::{ImageListFlags, ImageRemoveFlags, PushFlags, ShareFlags};
 
 use super::JsonOutputFlag;
 use super::membership::JoinFlags;
@@ -74,7 +75,7 @@ pub struct NodeFlags {
 /// Flags of `shoal image`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  sudo shoal image list\n  sudo shoal image import app.tar --all-nodes\n  sudo shoal image prune --dry-run"
+    after_help = "Examples:\n  shoal image push app:1\n  sudo shoal image list\n  sudo shoal image import app.tar --all-nodes\n  sudo shoal image prune --dry-run"
 )]
 pub struct ImageFlags {
     /// Which node
@@ -88,12 +89,12 @@ pub struct ImageFlags {
 /// What to do with images.
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {
-    /// List images
+    Push(PushFlags),
     #[command(visible_alias = "ls")]
-    List(JsonOutputFlag),
+    List(ImageListFlags),
     /// Import the images of a Docker or OCI archive (tar, optionally compressed with gzip or zstd)
     Import {
-        /// Archive file
+        /// Archive file, or - for standard input
         #[arg(value_name = "FILE")]
         archive: PathBuf,
         /// Upload the archive to every node through the API (administrators only)
@@ -127,10 +128,6 @@ pub enum ImageCommand {
         #[command(flatten)]
         output: JsonOutputFlag,
     },
-    /// Remove an image
-    Rm {
-        /// Image name or ID
-        #[arg(value_name = "IMAGE")]
-        name: String,
-    },
+    Rm(ImageRemoveFlags),
+    Share(ShareFlags),
 }

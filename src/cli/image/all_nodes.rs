@@ -10,13 +10,12 @@ use futures::StreamExt as _;
 use http::{Request, header};
 
 use super::input::{self, ArchiveInput};
-use super::progress::{self, ProgressLine};
 use crate::arguments::ClientFlags;
 use crate::client::{JSON, Session};
 use crate::failure::Failure;
 use shoal_api::handlers::image_upload::{CHUNK_BYTES, UploadState, UploadStep};
+use shoal_client::image::progress::{self, ProgressLine};
 use shoal_kube::json::{list, text};
-use shoal_runtime::images::progress::TransferProgress;
 
 const CONCURRENT_NODES: usize = 8;
 /// Attempts of a request that fails temporarily.
@@ -57,7 +56,7 @@ pub async fn import(flags: &ClientFlags, archive: &ArchiveInput) -> Result<ExitC
     });
     let total_bytes = size_bytes.saturating_mul(names.len() as u64);
     let describe = async || {
-        let sent = progress::describe(TransferProgress { done_bytes: distribution.sent_bytes.get(), total_bytes });
+        let sent = progress::describe(distribution.sent_bytes.get(), total_bytes);
         Some(format!("{} of {} nodes finished; uploading {sent}", finished.get(), names.len()))
     };
     let architectures = architectures(&nodes);

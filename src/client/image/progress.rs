@@ -4,8 +4,6 @@ use std::cell::Cell;
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
-use shoal_runtime::images::progress::TransferProgress;
-
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 /// A longer line would wrap, and could not be redrawn.
@@ -55,16 +53,26 @@ impl ProgressLine {
     }
 }
 
-/// For example `12Mi of 48Mi (25%)`.
-pub fn describe(TransferProgress { done_bytes, total_bytes }: TransferProgress) -> String {
+/// The progress of a transfer that ends with unpacking.
+pub fn describe(done_bytes: u64, total_bytes: u64) -> String {
     match total_bytes {
         0 => "...".to_owned(),
-        _ if done_bytes >= total_bytes => format!("{} done, unpacking", super::size(total_bytes)),
-        _ => {
-            let percent = u128::from(done_bytes) * 100 / u128::from(total_bytes);
-            format!("{} of {} ({percent}%)", super::size(done_bytes), super::size(total_bytes))
-        }
+        _ if done_bytes >= total_bytes => format!("{} done, unpacking", size(total_bytes)),
+        _ => fraction(done_bytes, total_bytes),
     }
+}
+
+/// For example `12Mi of 48Mi (25%)`.
+pub(super) fn fraction(done_bytes: u64, total_bytes: u64) -> String {
+    let percent = u128::from(done_bytes) * 100 / u128::from(total_bytes.max(1));
+    format!("{} of {} ({percent}%)", size(done_bytes), size(total_bytes))
+}
+
+/// For example `48Mi`.
+pub fn size(bytes: u64) -> String {
+    let units = [("Gi", 1u64 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10)];
+    let unit = units.iter().find(|(_, factor)| bytes >= *factor);
+    unit.map_or_else(|| bytes.to_string(), |(unit, factor)| format!("{}{unit}", bytes / factor))
 }
 
 #[cfg(test)]
@@ -73,9 +81,8 @@ mod tests {
 
     #[test]
     fn progress_is_described_before_during_and_after_a_transfer() {
-        let text = |done_bytes, total_bytes| describe(TransferProgress { done_bytes, total_bytes });
-        assert_eq!(text(0, 0), "...");
-        assert_eq!(text(12 << 20, 48 << 20), "12Mi of 48Mi (25%)");
-        assert_eq!(text(49 << 20, 48 << 20), "48Mi done, unpacking");
+        assert_eq!(describe(0, 0), "...");
+        assert_eq!(describe(12 << 20, 48 << 20), "12Mi of 48Mi (25%)");
+        assert_eq!(describe(49 << 20, 48 << 20), "48Mi done, unpacking");
     }
 }
