@@ -46,6 +46,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("document", &["model"]),
     ("cel", &[]),
     ("tls", &[]),
+    ("spdy", &[]),
     ("route", &["model"]),
     ("node", &["model"]),
     ("procedure", &["model"]),
@@ -65,6 +66,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "api",
         &[
+            "spdy",
             "tls",
             "diagnosis",
             "route",
@@ -126,9 +128,12 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("toolbox", &["world", "model"]),
+    ("compose", &["document", "model"]),
+    ("client", &["compose", "spdy", "tls", "procedure", "route", "document", "model"]),
     (
         "cli",
         &[
+            "client",
             "document",
             "tls",
             "diagnosis",
@@ -167,6 +172,7 @@ const CUT_EDGES: &[(&str, &[&str])] = &[
     ("edge", &["shoal-plan", "shoal-kube", "k8s-openapi"]),
     ("api", &["shoal-runtime", "shoal-edge"]),
     ("toolbox", &["shoal-runtime"]),
+    ("client", &["shoal-world", "shoal-node", "shoal-kube", "shoal-cel"]),
 ];
 
 /// Names that a layer must not contain, because it is pure.
@@ -201,10 +207,13 @@ const OWNED_NAMES: &[(&str, &str)] = &[
     ("from_os_rng", "src/world/entropy.rs"),
     ("mutant(\"", "src/fault/lib.rs"),
 ];
+/// The clock and the tasks of the client, which cannot depend on `world`.
+const CLIENT_SYSTEM: &str = "src/client/system.rs";
 /// Ways to spawn a task that no supervisor observes.
 const BARE_SPAWNS: &[&str] = &["tokio::spawn", "task::spawn(", "use tokio::task::spawn;"];
 /// The task primitive itself, and the tools that are no part of a running node.
-const UNSUPERVISED: &[&str] = &["src/world/task.rs", "src/sim/", "src/chaos/", "src/toolbox/", "src/cli/bench"];
+const UNSUPERVISED: &[&str] =
+    &["src/world/task.rs", "src/sim/", "src/chaos/", "src/toolbox/", "src/cli/bench", CLIENT_SYSTEM];
 /// Words of our own that stood where the field has a term, and the term. They do not come back as names of types or modules.
 const OWN_WORDS: &[(&str, &str)] = &[
     ("office", "authority"),
@@ -301,7 +310,7 @@ fn clock_and_randomness_have_one_owner() {
     for file in sources() {
         for (number, line) in file.code() {
             for (name, owner) in OWNED_NAMES {
-                if line.contains(name) && file.name != *owner {
+                if line.contains(name) && file.name != *owner && file.name != CLIENT_SYSTEM {
                     faults.push(format!("{}:{number}: only {owner} may name {name}", file.name));
                 }
             }

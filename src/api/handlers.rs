@@ -28,5 +28,3 @@ pub(crate) mod streams;
 pub mod volume_job;
 pub(crate) mod write;
 pub(crate) mod write_request;
-
-pub use streaming::spdy::client::forward_port;

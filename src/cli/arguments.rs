@@ -7,33 +7,26 @@ pub mod bucket;
 pub mod chaos;
 pub mod cluster;
 pub mod config;
-mod connection;
-pub mod duration;
 pub mod ingress;
 pub mod lifecycle;
-pub mod manifests;
 pub mod membership;
-pub mod net;
 mod node;
-pub mod objects;
-pub mod planning;
+pub mod sandbox;
 mod sim;
-pub mod tools;
 pub mod volume;
-pub mod workloads;
 
 use clap::{Args, Parser, Subcommand};
 
 use access::{AuthorityFlags, KubeconfigFlags, UserFlags};
 use backup::{BackupFlags, RestoreFlags};
 use chaos::ChaosFlags;
-use cluster::{AdmissionFlags, ControlFlags, RecoverFlags, TokenFlags};
-pub use connection::ClientFlags;
+use cluster::{AdmissionFlags, ControlFlags, RecoverFlags};
 pub use lifecycle::{DoctorFlags, DownFlags, InstallFlags};
-use membership::{DrainFlags, LeaveFlags, MembersFlags};
-use net::NetFlags;
+use membership::{DrainFlags, LeaveFlags};
 pub use node::{ImageCommand, ImageFlags, NodeFlags, UpFlags};
-pub use objects::{ApplyFlags, DeleteFlags, DescribeFlags, ExecFlags, GetFlags, LogsFlags};
+pub use shoal_client::arguments::{ApplyFlags, DeleteFlags, DescribeFlags, ExecFlags, GetFlags, LogsFlags};
+pub use shoal_client::arguments::{ClientFlags, JsonOutputFlag, duration, manifests, net, objects, tools};
+use shoal_client::command::ClientCommand;
 pub use sim::{Scenario, SimFlags};
 
 /// A container orchestrator with the Kubernetes API, in one binary.
@@ -73,52 +66,18 @@ pub enum Command {
     SupportBundle(lifecycle::SupportBundleFlags),
     /// Run the built-in example and print its address
     Demo(objects::DemoFlags),
-    /// Open the dashboard in a browser, logged in as the kubeconfig's user
-    Dashboard(access::DashboardFlags),
-    /// Create or update resources from manifests (server-side apply)
-    Apply(ApplyFlags),
-    /// Preview how applying manifests would change objects and pods
-    Plan(planning::PlanFlags),
-    /// Explain why an application, a pod or a URL does not work
-    Why(planning::WhyFlags),
-    /// Recommend CPU and memory requests from the usage history
-    Recommend(planning::RecommendFlags),
-    /// List or show resources
-    Get(GetFlags),
-    /// Show the details and events of resources
-    Describe(DescribeFlags),
-    /// Show the logs of a container
-    Logs(LogsFlags),
-    /// Run a command in a container
-    Exec(ExecFlags),
-    /// Forward local ports to a pod
-    PortForward(workloads::PortForwardFlags),
-    /// Show the CPU and memory usage of pods or nodes
-    Top(workloads::TopFlags),
-    /// Set the number of replicas of a workload
-    Scale(workloads::ScaleFlags),
-    /// Replace the pods of a workload in a rollout
-    Restart(workloads::RestartFlags),
-    /// Delete resources
-    Delete(DeleteFlags),
-    /// Show who changed an object and how, or list recent deletions
-    History(objects::HistoryFlags),
-    /// Revert a change, or restore a deleted object with its dependents and volume data
-    Undo(objects::UndoFlags),
+    /// Run a temporary cluster for tests and CI
+    Sandbox(sandbox::SandboxFlags),
+    #[command(flatten)]
+    Client(ClientCommand),
     /// Show the health of the cluster, its nodes and its applications
     Status(StatusFlags),
     /// Issue an administrator kubeconfig (run on a voter)
     Kubeconfig(KubeconfigFlags),
-    /// Create, list and revoke join tokens
-    Token(TokenFlags),
     /// Issue, list and revoke user certificates
     User(UserFlags),
     /// Rotate the cluster's certificate authority (CA)
     Authority(AuthorityFlags),
-    /// List the nodes of the cluster with their roles and versions
-    Members(MembersFlags),
-    /// Inspect Service routing and trace packets
-    Net(NetFlags),
     /// Check which Ingress annotations the built-in proxy obeys
     Ingress(ingress::IngressFlags),
     /// Bypass admission webhooks and policies to repair them
@@ -139,7 +98,7 @@ pub enum Command {
     Leave(LeaveFlags),
     /// List local volumes, and move them to other nodes
     Volume(VolumeFlags),
-    /// List, pull, import and remove images on the local node
+    /// Push images to the cluster; list, pull, import and remove those of the local node
     Image(ImageFlags),
     /// Run a utility of the built-in image (`shoal toolbox` lists them)
     Toolbox,
@@ -150,13 +109,9 @@ pub enum Command {
     /// Benchmark a temporary cluster
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Print a shell completion script
-    Completion(tools::CompletionFlags),
     /// Write the man pages to a directory
     #[command(hide = true)]
     Man(tools::ManFlags),
-    /// Print the version and commit
-    Version(lifecycle::VersionFlags),
 }
 
 /// Flags of `shoal status`.
@@ -192,19 +147,4 @@ pub struct VolumeFlags {
     /// What to do
     #[command(subcommand)]
     pub command: volume::VolumeCommand,
-}
-
-/// The `--output` flag of a command that prints either text or JSON.
-#[derive(Debug, Clone, Default, Args)]
-pub struct JsonOutputFlag {
-    /// Output format
-    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
-    pub output: Option<String>,
-}
-
-impl JsonOutputFlag {
-    /// Whether `-o json` was given.
-    pub fn is_json(&self) -> bool {
-        self.output.is_some()
-    }
 }

@@ -14,15 +14,12 @@ use super::failure::{FAILED, Failure};
 use super::lock::NodeLock;
 use super::settings::Settings;
 use super::{preflight, started};
+pub use crate::version::QUICK_BUILD;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_model::version::is_quick_build;
 use shoal_plan::pod::etc;
 use shoal_runtime::machine::MachineNames;
 use shoal_runtime::{apparmor, cgroup, machine};
-
-/// What `version`, `doctor` and `install` print about the binary of `make up`.
-pub const QUICK_BUILD: &str = "this is a quick build, which is several times slower and uses more memory; \
-    for production, use `cargo build --release` or `make dist`";
 
 /// Files that a process can hold open on a machine for many containers.
 const OPEN_FILES: u64 = 65_536;

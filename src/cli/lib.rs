@@ -1,35 +1,26 @@
 //! The command line.
 //!
 //! `arguments` defines the commands and flags, `help` presents them, and `failure` reports errors. Each command has its
-//! own module.
+//! own module. Those that need only a kubeconfig are in `shoal-client`.
 
-// First, because its macros apply only to the modules after it.
+#[allow(clippy::macro_use_imports, reason = "its macros must replace `println!` and the like in every module")]
 #[macro_use]
-mod terminal;
+extern crate shoal_client;
 
 pub mod actors;
 mod admission;
-mod apply;
 pub mod arguments;
 mod authority;
 mod backup;
 mod bench;
 pub mod client;
 mod config;
-pub mod confirm;
 mod control;
-mod dashboard;
-mod delete;
 mod demo;
-mod describe;
-mod diagnosis;
 mod doctor;
 mod down;
 mod drain;
 mod edge;
-mod exec;
-pub mod failure;
-pub mod get;
 mod help;
 mod image;
 mod ingress;
@@ -38,34 +29,24 @@ mod kubeconfig;
 mod leave;
 mod lock;
 mod logging;
-mod logs;
-mod members;
 mod net;
 mod out;
 mod plan;
-mod port_forward;
 mod preflight;
 mod ranges;
-mod reader;
-mod recommend;
 mod recover;
+mod sandbox;
 pub mod settings;
 mod sim;
 mod started;
 mod status;
 mod support_bundle;
-pub mod token;
-mod top;
-mod undo;
 mod uninstall;
 mod up;
 mod upgrade;
 mod user;
-mod version;
 mod volume;
 mod volume_snapshots;
-mod why;
-mod workloads;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -74,6 +55,7 @@ use arguments::bench::BenchCommand;
 use arguments::chaos::ChaosFlags;
 use arguments::{Arguments, Command};
 use failure::Failure;
+pub use shoal_client::{apply, confirm, delete, diagnosis, failure, get, members, reader, terminal, token, version};
 
 /// What carries out `shoal chaos`: it is made of this layer's parts.
 pub type RunChaos = fn(&ChaosFlags) -> Result<ExitCode, Failure>;
@@ -117,10 +99,16 @@ fn before_clap(typed: &[OsString]) -> Option<ExitCode> {
 fn prepare_process(command: &Command) {
     // Both providers of cryptography may be linked; the first call decides, later ones change nothing.
     let _ = rustls::crypto::CryptoProvider::clone(&shoal_tls::provider()).install_default();
+    let _ = client::FIND_NODE_DATA.set(|| started::settings(None, None).ok().map(|settings| settings.data));
     // Whoever has things to remove at the end must come to it.
     if !matches!(
         command,
-        Command::Up(_) | Command::Down(_) | Command::Uninstall(_) | Command::Chaos(_) | Command::Bench(_)
+        Command::Up(_)
+            | Command::Down(_)
+            | Command::Uninstall(_)
+            | Command::Chaos(_)
+            | Command::Bench(_)
+            | Command::Sandbox(_)
     ) {
         reader::end_quietly_without();
     }
@@ -136,38 +124,20 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Uninstall(flags) => uninstall::run(&flags),
         Command::SupportBundle(flags) => support_bundle::run(&flags),
         Command::Demo(flags) => demo::run(&flags),
-        Command::Dashboard(flags) => dashboard::run(&flags),
-        Command::Apply(flags) => apply::run(&flags),
-        Command::Plan(flags) => plan::run(&flags),
-        Command::Why(flags) => why::run(&flags),
-        Command::Recommend(flags) => recommend::run(&flags),
-        Command::Get(flags) => get::run(&flags),
-        Command::Describe(flags) => describe::run(&flags),
-        Command::Logs(flags) => logs::run(&flags),
-        Command::Exec(flags) => exec::run(&flags),
-        Command::PortForward(flags) => port_forward::run(&flags),
-        Command::Top(flags) => top::run(&flags),
-        Command::Scale(flags) => workloads::scale(&flags),
-        Command::Restart(flags) => workloads::restart(&flags),
-        Command::Delete(flags) => delete::run(&flags),
-        Command::History(flags) => undo::history(&flags),
-        Command::Undo(flags) => undo::undo(&flags),
+        Command::Sandbox(flags) => sandbox::run(&flags),
+        Command::Client(command) => command.run(&plan::LocalPlanners, help::command),
         Command::Image(flags) => image::run(&flags),
         Command::Sim(flags) => sim::run(&flags),
         Command::Chaos(flags) => chaos(&flags),
         Command::Bench(BenchCommand::Scale(flags)) => bench::scale(&flags),
         Command::Bench(BenchCommand::Report(flags)) => bench::report(&flags),
-        Command::Completion(flags) => help::print_completion(&flags),
         Command::Man(flags) => help::write_man_pages(&flags),
         Command::Status(flags) => status::run(&flags),
         Command::Kubeconfig(flags) => kubeconfig::run(&flags),
-        Command::Token(flags) => token::run(&flags),
         Command::User(flags) => user::run(&flags),
         Command::Authority(flags) => authority::run(&flags),
         Command::Admission(flags) => admission::run(&flags),
         Command::Control(flags) => actors::run(&flags),
-        Command::Members(flags) => members::run(&flags),
-        Command::Net(flags) => net::run(&flags),
         Command::Ingress(flags) => ingress::run(&flags),
         Command::Backup(flags) => backup::run(&flags),
         Command::Restore(flags) => backup::restore(&flags),
@@ -178,6 +148,5 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Leave(flags) => leave::run(&flags),
         // Caught before: the toolbox reads its own arguments.
         Command::Toolbox => Ok(ExitCode::SUCCESS),
-        Command::Version(flags) => Ok(version::run(&flags)),
     }
 }

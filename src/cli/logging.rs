@@ -11,21 +11,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::failure::Failure;
 use super::settings::{LogFormat, LogSettings, log_filter};
-
-/// Whether standard error is read by a person who wants colours (`NO_COLOR` is the convention of no-color.org).
-pub fn colours_stderr() -> bool {
-    wants_colour() && std::io::stderr().is_terminal()
-}
-
-/// The same for standard output.
-pub fn colours_stdout() -> bool {
-    wants_colour() && std::io::stdout().is_terminal()
-}
-
-fn wants_colour() -> bool {
-    let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    !set("NO_COLOR") && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
-}
+pub use shoal_client::terminal::{colours_stderr, colours_stdout};
 
 fn filter(directives: &str) -> Result<EnvFilter, Failure> {
     EnvFilter::try_new(log_filter::directives(directives))

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::arguments::net::{NetCommand, NetFlags, NetTableFlags, NetTraceFlags};
-use super::client::{self, Session, snapshot};
+use super::arguments::net::NetTableFlags;
+use super::client::{Session, snapshot};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
 use shoal_api::handlers::cluster_admin::explain::{TRACE_SOURCES as SOURCES, TraceRequest};
+use shoal_client::explain::{Planners as _, ServerPlanners};
 use shoal_kube::dns_config;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -18,21 +19,13 @@ use shoal_model::{ObjectKey, Revision};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::dns_service;
 use shoal_plan::net::services::table::{Backends, Clients, Frontend, ProxyRole};
-use shoal_plan::net::trace::{TracedPacket, missing_pod_line, service_table, trace};
+use shoal_plan::net::trace::{TracedPacket, service_table, trace};
 
 const COLUMNS: [&str; 4] = ["address", "clients", "service", "endpoints"];
 /// Endpoints that a line names.
 const SHOWN: usize = 4;
 
-/// Runs the command.
-pub fn run(flags: &NetFlags) -> Result<ExitCode, Failure> {
-    match &flags.command {
-        NetCommand::Table(flags) => client::run(print_table(flags)),
-        NetCommand::Trace(flags) => client::run(print_trace(flags)),
-    }
-}
-
-async fn print_table(flags: &NetTableFlags) -> Result<ExitCode, Failure> {
+pub async fn print_table(flags: &NetTableFlags) -> Result<ExitCode, Failure> {
     let snapshot = snapshot::read(&Session::open(&flags.client).await?, SOURCES).await?;
     let first = || snapshot.list(id::NODES, None).next().map(|node| node.key.name.to_string());
     let node = flags.node.clone().or_else(first).unwrap_or_default();
@@ -90,29 +83,9 @@ fn targets(backends: &Backends) -> String {
     shown.chain(rest).collect::<Vec<_>>().join(" ")
 }
 
-async fn print_trace(flags: &NetTraceFlags) -> Result<ExitCode, Failure> {
-    let wrong = || Failure::new(format!("{:?} is not a destination with a port, such as db:5432", flags.destination));
-    let (to, port) = flags.destination.rsplit_once(':').ok_or_else(wrong)?;
-    let port = port.parse().map_err(|_| wrong())?;
-    let protocol = Protocol::parse(&flags.protocol.to_uppercase()).ok_or_else(wrong)?;
-    let name = match flags.pod.split_once('/') {
-        None => flags.pod.as_str(),
-        Some(("pod" | "pods" | "po", name)) => name,
-        Some(_) => return Err(Failure::new(format!("{:?} is not a pod; use NAME or pod/NAME", flags.pod))),
-    };
-    let session = Session::open(&flags.client).await?;
-    let Ok(mut snapshot) = snapshot::read_if_allowed(&session, SOURCES).await? else {
-        let request = TraceRequest {
-            namespace: session.namespace.clone(),
-            pod: name.to_owned(),
-            to: to.to_owned(),
-            port,
-            protocol: flags.protocol.to_uppercase(),
-            domain: flags.domain.clone(),
-        };
-        let traced: Value = snapshot::explain_on_server(&session, "trace", &request).await?;
-        let lines = shoal_kube::json::list(&traced, "/lines").iter().filter_map(Value::as_str);
-        return print_lines(name, &lines.map(str::to_owned).collect::<Vec<_>>());
+pub async fn trace_lines(session: &Session, request: &TraceRequest) -> Result<Vec<String>, Failure> {
+    let Ok(mut snapshot) = snapshot::read_if_allowed(session, SOURCES).await? else {
+        return ServerPlanners.trace(session, request).await;
     };
     // A user who may not read the DNS ConfigMap still gets a trace, without its entries.
     let path = format!("/api/v1/namespaces/{}/configmaps/{}", dns_config::NAMESPACE, dns_config::NAME);
@@ -120,17 +93,7 @@ async fn print_trace(flags: &NetTraceFlags) -> Result<ExitCode, Failure> {
         let key = ObjectKey::new(id::CONFIG_MAPS, dns_config::NAMESPACE, dns_config::NAME);
         snapshot.put(Arc::new(Object::read(key, Revision::default(), body.to_string().into())));
     }
-    let pod = ObjectKey::new(id::PODS, &session.namespace, name);
-    let lines = trace(&snapshot, &flags.domain, &pod, TracedPacket { to, port, protocol });
-    print_lines(name, &lines)
-}
-
-/// Fails if nothing could be traced. A dropped packet is a result, not a failure.
-fn print_lines(pod: &str, lines: &[String]) -> Result<ExitCode, Failure> {
-    let missing = missing_pod_line(pod);
-    if lines.contains(&missing) {
-        return Err(Failure::new(missing));
-    }
-    lines.iter().for_each(|line| println!("{line}"));
-    Ok(ExitCode::SUCCESS)
+    let protocol = Protocol::parse(&request.protocol).ok_or_else(|| Failure::usage("expected TCP, UDP or SCTP"))?;
+    let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
+    Ok(trace(&snapshot, &request.domain, &pod, TracedPacket { to: &request.to, port: request.port, protocol }))
 }

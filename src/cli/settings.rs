@@ -35,14 +35,13 @@ use shoal_actors::settings::{LocalValue, NodeSettings};
 pub use table::nearest;
 
 use super::started;
+pub use shoal_model::well_known::SYSTEM_DATA;
 
 /// An alias of `SHOAL_LOG_FILTER`.
 const LOG_ALIAS: &str = "SHOAL_LOG";
 /// Read where it exists and `--config` does not name another.
 const SYSTEM_FILE: &str = "/etc/shoal/config.toml";
-/// The data directory that `run` goes to `/run` for.
-pub const SYSTEM_DATA: &str = "/var/lib/shoal";
-/// The bridge and the table of the node with that directory; others have names made from theirs.
+/// The bridge and the table of the node with the default data directory; others have names made from theirs.
 pub const DEFAULT_NAMES: (&str, &str) = ("shoal0", "shoal");
 /// Variables that begin like settings and are none.
 const OTHER_VARIABLES: &[&str] = &["SHOAL_MUTANT", "SHOAL_TEST_", "SHOAL_KUBECONFIG", "SHOAL_SERVICE_", "SHOAL_PORT"];

@@ -3,15 +3,13 @@
 //! `resources` knows what the API serves, `manifest` reads what the user wrote, `config_file` reads the kubeconfig, and
 //! `warnings` prints the warnings of the server.
 
-mod config_file;
+pub mod config_file;
 pub mod manifest;
-pub mod new_kubeconfig;
 pub mod resources;
-pub mod snapshot;
 pub mod warnings;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{Method, Request, header};
@@ -24,11 +22,7 @@ use tower::util::MapResponseLayer;
 use self::warnings::ServerWarnings;
 use super::arguments::ClientFlags;
 use super::failure::Failure;
-use super::settings::SYSTEM_DATA;
-use super::{control, started};
-use shoal_actors::node::boot::ADMIN_KUBECONFIG;
-use shoal_actors::node::member_check::out::OutRecord;
-use shoal_actors::settings::NodeSettings;
+use shoal_model::well_known::{ADMIN_KUBECONFIG, SYSTEM_DATA};
 
 /// How long a write waits for a new cluster to create its system namespaces.
 const FIRST_START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,6 +35,9 @@ pub const JSON: &str = "application/json";
 
 /// The start of the message for a failed connection.
 pub const UNREACHABLE: &str = "cannot reach the API";
+
+/// Returns the data directory that the settings of the local node name. Only the full binary sets it.
+pub static FIND_NODE_DATA: OnceLock<fn() -> Option<PathBuf>> = OnceLock::new();
 
 /// A connection to the API.
 pub struct Session {
@@ -87,7 +84,7 @@ impl Session {
         Ok(Self { client, namespace, url })
     }
 
-    #[cfg(test)]
+    /// For tests that serve the API in their own process.
     pub fn in_process(client: Client) -> Self {
         Self { client, namespace: "default".to_owned(), url: String::new() }
     }
@@ -192,7 +189,7 @@ fn lacks_system_namespace(failure: &Failure) -> bool {
 }
 
 /// Adds the likely cause and its cure to a failed connection.
-pub(crate) fn connection_failure(failure: Failure, url: &str) -> Failure {
+pub fn connection_failure(failure: Failure, url: &str) -> Failure {
     let hint = if failure.message().contains("UnknownIssuer") {
         "the kubeconfig is for another cluster or predates a CA rotation; create a new one with `sudo shoal kubeconfig` \
          on a voter, or ask an administrator"
@@ -241,30 +238,6 @@ pub fn escape(text: &str) -> String {
     out
 }
 
-/// This machine's node, for a command that it can answer by itself: where the flags name neither a kubeconfig nor a
-/// server, and name its directory or it answers this user.
-///
-/// # Errors
-/// Where its settings cannot be read.
-pub fn own_node(flags: &ClientFlags) -> Result<Option<NodeSettings>, Failure> {
-    if flags.kubeconfig.is_some() || flags.context.is_some() || flags.server.is_some() {
-        return Ok(None);
-    }
-    let data = flags.data.as_deref().map(|data| data.display().to_string());
-    let settings = started::settings(None, data.as_deref())?;
-    let answers = || std::os::unix::net::UnixStream::connect(control::path(&settings.run)).is_ok();
-    Ok((data.is_some() || answers() || OutRecord::load(&settings.data).is_some()).then_some(settings))
-}
-
-/// The same, for a command that the API can answer as well: who has a kubeconfig in the environment means the cluster.
-///
-/// # Errors
-/// As [`own_node`].
-pub fn own_node_first(flags: &ClientFlags) -> Result<Option<NodeSettings>, Failure> {
-    let told = std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
-    if told && flags.data.is_none() { Ok(None) } else { own_node(flags) }
-}
-
 /// The kubeconfig that flags and the environment name.
 ///
 /// # Errors
@@ -282,9 +255,9 @@ pub fn find_kubeconfig(flags: &ClientFlags) -> Result<PathBuf, Failure> {
         let found = paths.iter().find(|path| path.exists()).or(paths.first());
         return found.cloned().ok_or_else(|| Failure::new("KUBECONFIG names no file"));
     }
-    let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".kube/config"));
+    let home = crate::system::home_kubeconfig();
     // The configuration file or the environment may name another data directory.
-    let configured = started::settings(None, None).ok().map(|settings| settings.data.join(ADMIN_KUBECONFIG));
+    let configured = FIND_NODE_DATA.get().and_then(|find| find()).map(|data| data.join(ADMIN_KUBECONFIG));
     let node = configured.filter(|path| path.exists()).unwrap_or_else(|| Path::new(SYSTEM_DATA).join(ADMIN_KUBECONFIG));
     match node.try_exists() {
         Ok(true) => return Ok(node),

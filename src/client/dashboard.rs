@@ -22,12 +22,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::logins::Logins;
 use self::proxy::LoopbackProxy;
 use self::upstream::ApiUpstream;
-use crate::arguments::access::{DashboardCommand, DashboardFlags};
+use crate::arguments::dashboard::{DashboardCommand, DashboardFlags};
 use crate::client::{self, escape};
 use crate::failure::Failure;
 
@@ -54,8 +53,7 @@ async fn serve(flags: &DashboardFlags) -> Result<(), Failure> {
     let page = format!("http://127.0.0.1:{port}/ui/{}", query.unwrap_or_default());
     let logins = Logins::new()?;
     let mut codes = logins.watch_code();
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let termination = crate::system::termination()?;
 
     let link = format!("{page}#code={}", *codes.borrow_and_update());
     eprintln!("Serving the dashboard of {} as {user:?}. This link logs in one browser:\n", upstream.current_url());
@@ -74,8 +72,7 @@ async fn serve(flags: &DashboardFlags) -> Result<(), Failure> {
         () = Arc::clone(&proxy).serve(listener) => {}
         () = proxy.upstream.monitor() => {}
         () = print_further_links => {}
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+        () = termination => {}
     }
     Ok(())
 }

@@ -185,7 +185,7 @@ fn line(out: &mut String, name: &str, value: &str) {
 fn pairs(out: &mut String, name: &str, map: Option<&Value>) {
     let mut title = name;
     for (key, value) in map.and_then(Value::as_object).into_iter().flatten() {
-        if key != shoal_kube::managed::LAST_APPLIED {
+        if key != shoal_model::well_known::LAST_APPLIED {
             let _ = writeln!(
                 out,
                 "{:<WIDTH$}  {key}={}",

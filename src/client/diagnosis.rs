@@ -5,8 +5,10 @@ use serde_json::json;
 
 use crate::client::{self, JSON, Session};
 use crate::failure::Failure;
-use shoal_diagnosis::{Application, ApplicationState, DIAGNOSE_PATH, Defect, Diagnosis, DiagnosisRequest, ObjectRef};
-use shoal_kube::status::Status;
+use shoal_model::diagnosis::{
+    Application, ApplicationState, DIAGNOSE_PATH, Defect, Diagnosis, DiagnosisRequest, ObjectRef,
+};
+use shoal_model::well_known::NO_SUCH_PATH;
 
 pub const UNSUPPORTED: &str = "the node runs an older release that cannot diagnose applications";
 
@@ -79,9 +81,7 @@ pub fn one_line(text: &str) -> String {
 
 /// The status code cannot decide this: a missing or forbidden object has the same one.
 fn is_unknown_route(message: &str) -> bool {
-    message == Status::no_such_path().message
-        || message.contains("404 page not found")
-        || message.contains("cannot post path")
+    message == NO_SUCH_PATH || message.contains("404 page not found") || message.contains("cannot post path")
 }
 
 #[cfg(test)]
@@ -112,6 +112,6 @@ mod tests {
     fn diagnosis_does_not_blame_a_missing_object_on_an_older_node() {
         assert!(is_unknown_route("the server could not find the requested resource"));
         assert!(is_unknown_route(r#"forbidden: User "jane" cannot post path "/shoal/v1/explain/diagnose""#));
-        assert!(!is_unknown_route(&Status::not_found("", "pods", "web").message));
+        assert!(!is_unknown_route(r#"pods "web" not found"#));
     }
 }

@@ -1,15 +1,15 @@
 //! `shoal exec`: a program in a running container, with a terminal where one is wanted.
 
+#[cfg(unix)]
 mod terminal;
 
+use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
-use futures::SinkExt;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
-use kube::api::{AttachParams, AttachedProcess, TerminalSize};
+use kube::api::{AttachParams, AttachedProcess};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::arguments::ExecFlags;
 use super::client::{self, Session};
@@ -21,14 +21,17 @@ pub fn run(flags: &ExecFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
         let pod = find_pod(&session, &flags.target).await?;
-        let tty = flags.tty && terminal::is_one();
+        let tty = flags.tty && cfg!(unix) && std::io::stdin().is_terminal();
         if flags.tty && !tty {
-            eprintln!("standard input is not a terminal; running without a TTY");
+            let cause =
+                if cfg!(unix) { "standard input is not a terminal" } else { "--tty is not supported on Windows" };
+            eprintln!("{cause}; running without a TTY");
         }
         let mut params = AttachParams::default().stdin(flags.stdin).stdout(true).stderr(!tty).tty(tty);
         params.container.clone_from(&flags.container);
         let pods: Api<Pod> = Api::namespaced(session.client.clone(), &session.namespace);
         let process = pods.exec(&pod, &flags.command, &params).await.map_err(|error| session.explain(error))?;
+        #[cfg(unix)]
         let _raw = if tty { Some(terminal::RawMode::enter()?) } else { None };
         carry(process).await
     })
@@ -40,12 +43,14 @@ async fn carry(mut process: AttachedProcess) -> Result<ExitCode, Failure> {
     let output = copy(process.stdout(), tokio::io::stdout());
     let errors = copy(process.stderr(), tokio::io::stderr());
     let input = process.stdin();
-    let sizes = process.terminal_size();
     let both = async { tokio::join!(output, errors) };
     tokio::pin!(both);
     let feed = feed(input);
     tokio::pin!(feed);
-    let resize = resize(sizes);
+    #[cfg(unix)]
+    let resize = terminal::resize(process.terminal_size());
+    #[cfg(not(unix))]
+    let resize = std::future::pending::<()>();
     tokio::pin!(resize);
     loop {
         tokio::select! {
@@ -90,17 +95,5 @@ async fn feed(to: Option<impl AsyncWrite + Unpin>) {
             let _ = to.shutdown().await;
         }
         None => std::future::pending().await,
-    }
-}
-
-async fn resize(sizes: Option<impl futures::Sink<TerminalSize> + Unpin>) {
-    let (Some(mut sizes), Ok(mut changes)) = (sizes, signal(SignalKind::window_change())) else {
-        return std::future::pending().await;
-    };
-    loop {
-        if let Some((width, height)) = terminal::size() {
-            let _ = sizes.send(TerminalSize { width, height }).await;
-        }
-        changes.recv().await;
     }
 }

@@ -27,6 +27,11 @@ impl Failure {
         Self { message: message.into(), code: USAGE }
     }
 
+    /// The client-only binary does not have this command.
+    pub fn needs_full_binary(command: &str) -> Self {
+        Self::usage(format!("`shoal {command}` needs the full binary, and this is only the client; run it on a node"))
+    }
+
     /// Puts what was tried in front.
     #[must_use]
     pub fn context(mut self, tried: &str) -> Self {
@@ -41,7 +46,7 @@ impl Failure {
 
     /// Prints it, coloured where a person reads it.
     pub fn report(&self) -> ExitCode {
-        let label = if super::logging::colours_stderr() { "\x1b[1;31merror\x1b[0m" } else { "error" };
+        let label = if super::terminal::colours_stderr() { "\x1b[1;31merror\x1b[0m" } else { "error" };
         std::eprintln!("{label}: {}", crate::terminal::escape(&self.message));
         ExitCode::from(self.code)
     }

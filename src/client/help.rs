@@ -1,29 +1,24 @@
-//! The command tree as users see it: grouped `--help`, shell completions and man pages.
-
-#[cfg(test)]
-mod reference;
-#[cfg(test)]
-mod tests;
+//! The command tree as users see it: grouped `--help` and shell completions.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Command, FromArgMatches};
 
-use crate::arguments::Arguments;
-use crate::arguments::tools::{CompletionFlags, ManFlags};
+use crate::arguments::tools::CompletionFlags;
 use crate::failure::Failure;
 
-/// The sections of `shoal --help` and their commands, in the order shown.
-const GROUPS: [(&str, &[&str]); 8] = [
-    ("Node", &["up", "down", "install", "uninstall", "image"]),
+/// The sections of `shoal --help` and their commands, in the order shown. The client lacks some of them.
+pub const GROUPS: [(&str, &[&str]); 8] = [
+    ("Node", &["up", "down", "install", "uninstall", "image", "sandbox"]),
     (
         "Workloads",
         &[
             "demo",
             "dashboard",
+            "compose",
             "apply",
             "plan",
             "get",
@@ -75,14 +70,13 @@ const CLUSTER_SCOPED: [&str; 13] = [
 const LEADING_FLAGS: [&str; 6] = ["--context", "--kubeconfig", "--server", "--data", "--namespace", "-n"];
 
 /// Parses a command line, including the program name.
-pub fn parse(words: Vec<OsString>) -> Result<Arguments, clap::Error> {
-    let mut root = command();
+pub fn parse<T: FromArgMatches>(mut root: Command, words: Vec<OsString>) -> Result<T, clap::Error> {
     let matches = root.try_get_matches_from_mut(move_leading_flags(words))?;
-    Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut root))
+    T::from_arg_matches(&matches).map_err(|error| error.format(&mut root))
 }
 
 /// Rewrites `shoal --context prod get pods` as `shoal get pods --context prod`. Words after `--` stay last.
-fn move_leading_flags(mut words: Vec<OsString>) -> Vec<OsString> {
+pub fn move_leading_flags(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut command_at = 1;
     while let Some(word) = words.get(command_at).and_then(|word| word.to_str()) {
         command_at += match word.split_once('=') {
@@ -99,11 +93,10 @@ fn move_leading_flags(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Runs `shoal completion`.
-pub fn print_completion(flags: &CompletionFlags) -> Result<ExitCode, Failure> {
+pub fn print_completion(flags: &CompletionFlags, root: &Command) -> Result<ExitCode, Failure> {
     // The generator panics on a write error, so it writes to memory.
     let mut script = Vec::new();
     // It also offers hidden commands, so they are left out here.
-    let root = command();
     let visible = root.get_subcommands().filter(|command| !command.is_hide_set()).cloned();
     let mut offered = Command::new("shoal").version(shoal_model::version::VERSION).subcommands(visible);
     clap_complete::generate(flags.shell, &mut offered, "shoal", &mut script);
@@ -111,16 +104,9 @@ pub fn print_completion(flags: &CompletionFlags) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `shoal man`: writes shoal.1 and one page for each subcommand.
-pub fn write_man_pages(ManFlags { directory }: &ManFlags) -> Result<ExitCode, Failure> {
-    let written = std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(command(), directory));
-    written.map_err(|error| Failure::new(format!("failed to write man pages to {}: {error}", directory.display())))?;
-    Ok(ExitCode::SUCCESS)
-}
-
-/// The definitions of `arguments` with the adjustments that clap's derive cannot express.
-fn command() -> Command {
-    let root = Arguments::command().mut_subcommands(|command| match command.get_name() {
+/// Makes the adjustments that clap's derive cannot express.
+pub fn adjust(root: Command) -> Command {
+    let root = root.mut_subcommands(|command| match command.get_name() {
         name if CLUSTER_SCOPED.contains(&name) => hide_namespace(command),
         "net" => command.mut_subcommand("table", hide_namespace),
         "user" => command.mut_arg("namespace", |flag| flag.help("Default namespace of a new kubeconfig")),
@@ -136,7 +122,7 @@ fn hide_namespace(command: Command) -> Command {
 }
 
 /// The visible subcommands of `root` by section.
-fn grouped(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
+pub fn grouped(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
     let is_listed = |command: &Command| GROUPS.iter().any(|(_, names)| names.contains(&command.get_name()));
     let section = |(title, names): (&'static str, &[&str])| {
         let mut commands: Vec<_> = names.iter().filter_map(|name| root.find_subcommand(name)).collect();
@@ -144,12 +130,13 @@ fn grouped(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
             commands.extend(root.get_subcommands().filter(|command| !is_listed(command)));
         }
         commands.retain(|command| !command.is_hide_set());
-        (title, commands)
+        // Of the commands for nodes, the client has only `image`.
+        (if title == "Node" && commands.len() == 1 { "Images" } else { title }, commands)
     };
-    GROUPS.into_iter().map(section).collect()
+    GROUPS.into_iter().map(section).filter(|(_, commands)| !commands.is_empty()).collect()
 }
 
-fn help_template(root: &Command) -> String {
+pub fn help_template(root: &Command) -> String {
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use futures::StreamExt as _;
 use http::Method;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::compat::FuturesAsyncReadCompatExt;
@@ -15,10 +15,10 @@ use super::arguments::{LogsFlags, duration};
 use super::client::resources::{self, items, text};
 use super::client::{self, JSON, Session, escape};
 use super::failure::Failure;
-use shoal_kube::json::at;
-use shoal_plan::pod::deleted_logs::ALL_PODS;
-use shoal_plan::select;
-use shoal_world::clock::{Clock as _, SystemClock};
+use crate::system;
+use shoal_document::pointer::at;
+use shoal_model::selector::{LabelSelector, Operator, Requirement};
+use shoal_model::well_known::ALL_PODS;
 
 /// Lines per pod with `--selector` and without `--tail`, as in kubectl.
 const SELECTOR_TAIL: u64 = 10;
@@ -79,7 +79,8 @@ async fn print_deleted(session: &Session, flags: &LogsFlags) -> Result<ExitCode,
         print(session, flags, &text(pod, "/name"), &query).await
     };
     if flags.target.is_some() {
-        let missing = || format!("no logs of a deleted pod {name:?} are retained; `shoal logs --deleted` lists the pods");
+        let missing =
+            || format!("no logs of a deleted pod {name:?} are retained; `shoal logs --deleted` lists the pods");
         let newest = pods.first().ok_or_else(|| Failure::new(missing()))?;
         if pods.len() > 1 {
             eprintln!("{} deleted pods have this name; showing the newest. Select another with --uid.", pods.len());
@@ -90,7 +91,7 @@ async fn print_deleted(session: &Session, flags: &LogsFlags) -> Result<ExitCode,
     if pods.is_empty() {
         eprintln!("No logs of deleted pods found in {} namespace.", session.namespace);
     } else if flags.selector.is_none() {
-        print!("{}", deleted::table(&pods, SystemClock.now()));
+        print!("{}", deleted::table(&pods, system::now()));
     } else {
         for pod in pods.iter().rev() {
             if let Err(failure) = print_pod(pod).await {
@@ -137,8 +138,12 @@ pub async fn pods_of(session: &Session, target: &str, object: &Value) -> Result<
     if selector.get("matchLabels").is_none() && selector.get("matchExpressions").is_none() {
         selector = serde_json::json!({ "matchLabels": selector });
     }
-    let selector: LabelSelector = serde_json::from_value(selector)?;
-    let selector = select::of_object(&selector);
+    let selector: meta::LabelSelector = serde_json::from_value(selector)?;
+    let labels = selector.match_labels.into_iter().flatten().map(|(key, value)| (key, Operator::In(vec![value])));
+    let expressions = selector.match_expressions.into_iter().flatten();
+    let expressions = expressions.map(|one| (one.key, Operator::named(&one.operator, one.values.unwrap_or_default())));
+    let requirements = labels.chain(expressions).map(|(key, operator)| Requirement { key, operator }).collect();
+    let selector = LabelSelector { requirements };
     if selector.is_empty() {
         return Err(Failure::new(format!("{target} selects no pods")));
     }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::arguments::membership::MembersFlags;
+use super::arguments::cluster::MembersFlags;
 use super::client::resources::{items, text};
 use super::client::{self, JSON, Session};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_kube::print::age;
+use crate::system;
 use shoal_model::Timestamp;
-use shoal_world::clock::{Clock, SystemClock};
+use shoal_model::age::age;
 
 /// Where members are told.
 pub const PATH: &str = "/shoal/v1/members";
@@ -46,7 +46,7 @@ pub fn run(flags: &MembersFlags) -> Result<ExitCode, Failure> {
         }
         match flags.output.as_deref() {
             Some("json") => std::println!("{}", serde_json::to_string_pretty(&members)?),
-            form => print!("{}", table(&members, form == Some("wide"), SystemClock.now()).render(flags.no_headers)),
+            form => print!("{}", table(&members, form == Some("wide"), system::now()).render(flags.no_headers)),
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -67,7 +67,7 @@ fn split_commits(members: &mut Value) {
 fn rename_learners(members: &mut Value) {
     for member in members.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
         if text(member, "/role") == "learner" {
-            shoal_kube::json::set(member, "role", "standby");
+            shoal_document::pointer::set(member, "role", "standby");
         }
     }
 }

@@ -1,10 +1,8 @@
-//! `shoal plan`: previews an apply. The server makes a dry run of each object; the planners then run on a snapshot,
-//! here or, for a user who cannot list the whole cluster, on the server. Admission policies and Pod Security
-//! labels are evaluated on the existing objects.
+//! `shoal plan`: previews an apply. The server makes a dry run of each object; [`Planners`] then predicts the
+//! effect on pods, and evaluates admission policies and Pod Security labels on the existing objects.
 
 mod custom_resource;
-mod diff;
-mod policies;
+pub mod diff;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -14,31 +12,25 @@ use serde_json::Value;
 use super::apply::ApplyTarget;
 use super::arguments::planning::PlanFlags;
 use super::client::resources::{self, Resource};
-use super::client::{self, Session, manifest, snapshot};
+use super::client::{self, Session, manifest};
+use super::explain::Planners;
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_api::handlers::cluster_admin::explain::PlanRequest;
-use shoal_controllers::preview::{self, Preview};
-use shoal_kube::catalog::Catalog;
-use shoal_kube::json::{set, text};
-use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
-use shoal_plan::explain::PodForecast;
-use shoal_world::clock::{Clock as _, SystemClock};
-use shoal_world::entropy::{Entropy as _, SystemEntropy};
+use shoal_document::pointer::{set, text};
+use shoal_model::explain::PodForecast;
 
 /// The results of the dry runs so far.
 #[derive(Default)]
 struct Changes {
-    /// The created and changed objects of built-in kinds.
-    objects: Vec<(ObjectKey, Value)>,
+    /// The created and changed objects.
+    objects: Vec<Value>,
     new_namespaces: BTreeSet<String>,
     /// Every object of the manifests, as it would be stored.
     planned: Vec<Value>,
 }
 
 /// Runs the command.
-pub fn run(flags: &PlanFlags) -> Result<ExitCode, Failure> {
+pub fn run(flags: &PlanFlags, planners: &dyn Planners) -> Result<ExitCode, Failure> {
     client::run(async {
         let manifests = manifest::read(&flags.files, &flags.manifests).await?;
         let session = Session::open(&flags.client).await?;
@@ -51,14 +43,14 @@ pub fn run(flags: &PlanFlags) -> Result<ExitCode, Failure> {
             let mut tried = dry_run(&session, &served, &manifest.object, &mut changes).await;
             if let Some(definition) = definition.filter(|definition| tried.is_err() && is_changed(definition, &changes))
             {
-                tried = custom_resource::preview(&session, definition, manifest).await;
+                tried = custom_resource::preview(&session, definition, manifest, planners).await;
                 changes.planned.push(in_namespace(&manifest.object, &session.namespace));
             }
             tried.map_err(|failure| failure.context(&manifest.place))?;
         }
-        print_forecast(forecast(&session, changes.objects).await?);
+        print_forecast(planners.forecast(&session, changes.objects).await?);
         let mut reports = Vec::new();
-        let previewed = policies::preview(&session, &served, &changes.planned, &mut reports).await;
+        let previewed = planners.preview_policies(&session, &served, &changes.planned, &mut reports).await;
         for report in reports {
             println!("\n{report}");
         }
@@ -72,7 +64,7 @@ fn is_changed(definition: &manifest::Manifest, changes: &Changes) -> bool {
     changes
         .objects
         .iter()
-        .any(|(key, object)| *key.name == *name && text(object, "/kind") == "CustomResourceDefinition")
+        .any(|object| text(object, "/metadata/name") == name && text(object, "/kind") == "CustomResourceDefinition")
 }
 
 /// A copy of `object` that is in `namespace`, unless it names another one.
@@ -109,24 +101,19 @@ async fn dry_run(session: &Session, served: &[Resource], object: &Value, changes
         changes.new_namespaces.insert(target.name.clone());
     }
     changes.planned.push(after.clone());
-    let kind = Catalog::built_in().by_kind(text(object, "/apiVersion"), text(object, "/kind"));
-    let kind = kind.filter(|_| outcome != "unchanged");
-    changes.objects.extend(kind.map(|kind| (kind.key(namespace, &target.name), after)));
+    if outcome != "unchanged" && can_affect_pods(&after) {
+        changes.objects.push(after);
+    }
     Ok(())
 }
 
-async fn forecast(session: &Session, mut objects: Vec<(ObjectKey, Value)>) -> Result<PodForecast, Failure> {
-    // These can be large and have no effect on pods. The scheduler's configuration is in kube-system.
-    objects.retain(|(key, _)| !(key.is(id::SECRETS) || key.is(id::CONFIG_MAPS) && &*key.namespace != "kube-system"));
-    if objects.is_empty() {
-        return Ok(PodForecast { settled: true, ..PodForecast::default() });
+/// Secrets and ConfigMaps can be large and have no effect on pods. The scheduler's configuration is in kube-system.
+fn can_affect_pods(object: &Value) -> bool {
+    match text(object, "/kind") {
+        "Secret" => false,
+        "ConfigMap" => text(object, "/metadata/namespace") == "kube-system",
+        _ => true,
     }
-    let Ok(before) = snapshot::read_if_allowed(session, preview::sources()).await? else {
-        let request = PlanRequest { objects: objects.into_iter().map(|(_, object)| object).collect() };
-        return snapshot::explain_on_server(session, "plan", &request).await;
-    };
-    let after = Preview::of(&before, objects, SystemClock.now(), &mut SystemEntropy::new().fork());
-    Ok(preview::pods::forecast(&before, &after, &|_| true))
 }
 
 fn print_forecast(forecast: PodForecast) {

@@ -19,10 +19,10 @@ use crate::arguments::workloads::PortForwardFlags;
 use crate::client::{self, JSON, Session, escape, resources, warnings};
 use crate::failure::Failure;
 use crate::{logs, workloads};
-use shoal_controllers::sleep::SLEEP_AFTER;
-use shoal_kube::json::{at, list, text};
+use shoal_document::pointer::{at, list, text};
 use shoal_model::json_text;
-use shoal_plan::net::hold::HOLD_ANNOTATION;
+use shoal_model::well_known::HOLD_ANNOTATION;
+use shoal_model::well_known::SLEEP_AFTER;
 
 /// Further connections wait in the listeners' backlogs.
 const MAX_CONNECTIONS: usize = 128;
@@ -129,7 +129,7 @@ async fn serve(
         local.set_nodelay(true)?;
         println!("Handling connection for {}", local.local_addr()?.port());
         let server = TokioIo::new(upgrade(session, pod_path).await?);
-        match shoal_api::handlers::forward_port(server, local, remote).await {
+        match shoal_spdy::client::forward_port(server, local, remote).await {
             // Browsers abort connections all the time.
             Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) => Ok(()),
             result => result.map_err(Failure::from),

@@ -8,7 +8,20 @@ use super::arguments::planning::RecommendFlags;
 use super::client::{self, Session};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_api::handlers::history::resources::API_VERSION;
+use shoal_model::well_known::HISTORY_API_VERSION;
+
+/// The singular and the short name of each built-in kind that can have a recommendation.
+const KINDS: [(&str, &str); 9] = [
+    ("deployment", "deploy"),
+    ("statefulset", "sts"),
+    ("daemonset", "ds"),
+    ("replicaset", "rs"),
+    ("replicationcontroller", "rc"),
+    ("cronjob", "cj"),
+    ("job", "job"),
+    ("pod", "po"),
+    ("node", "no"),
+];
 
 /// Runs the command.
 pub fn run(flags: &RecommendFlags) -> Result<ExitCode, Failure> {
@@ -22,7 +35,7 @@ pub fn run(flags: &RecommendFlags) -> Result<ExitCode, Failure> {
         };
         let name = name.map(|name| format!("/{}", client::escape(&name))).unwrap_or_default();
         let accept = if flags.output.is_some() { client::JSON } else { client::TABLE };
-        session.get(&format!("/apis/{API_VERSION}{scope}/recommendations{name}"), accept).await
+        session.get(&format!("/apis/{HISTORY_API_VERSION}{scope}/recommendations{name}"), accept).await
     })?;
     match flags.output.as_deref() {
         Some("json") => std::println!("{found:#}"),
@@ -57,8 +70,6 @@ fn object_name(workload: &str) -> Result<String, Failure> {
     let parts = workload.split_once(['/', '.']).filter(|(kind, name)| !kind.is_empty() && !name.is_empty());
     let (kind, name) = parts.ok_or_else(|| Failure::new("name the workload as KIND/NAME, such as deployment/web"))?;
     let kind = kind.to_lowercase();
-    let catalog = shoal_kube::catalog::Catalog::built_in();
-    let known =
-        catalog.resources().iter().find(|row| row.id.plural == kind || row.short_names.contains(&kind.as_str()));
-    Ok(format!("{}.{name}", known.map_or(&kind, |row| &row.singular)))
+    let known = KINDS.into_iter().find(|(singular, short)| kind.strip_suffix('s') == Some(singular) || kind == *short);
+    Ok(format!("{}.{name}", known.map_or(kind.as_str(), |(singular, _)| singular)))
 }

@@ -1,22 +1,27 @@
 //! The output layer. Containers and other users choose much of the printed text, so it must not control the terminal.
 //!
-//! These macros replace the standard ones in this crate. Output for programs, such as JSON, uses `std::print!`.
+//! These macros replace the standard ones here and in `shoal-cli`. Output for programs, such as JSON, uses `std::print!`.
 
 use std::fmt::{Display, Write as _};
+use std::io::IsTerminal as _;
 
+#[macro_export]
 macro_rules! print {
     ($($text:tt)*) => { ::std::print!("{}", $crate::terminal::escape(&format_args!($($text)*))) };
 }
 
+#[macro_export]
 macro_rules! println {
     () => { ::std::println!() };
     ($($text:tt)*) => { ::std::println!("{}", $crate::terminal::escape(&format_args!($($text)*))) };
 }
 
+#[macro_export]
 macro_rules! eprint {
     ($($text:tt)*) => { ::std::eprint!("{}", $crate::terminal::escape(&format_args!($($text)*))) };
 }
 
+#[macro_export]
 macro_rules! eprintln {
     () => { ::std::eprintln!() };
     ($($text:tt)*) => { ::std::eprintln!("{}", $crate::terminal::escape(&format_args!($($text)*))) };
@@ -38,7 +43,28 @@ pub fn escape(text: &dyn Display) -> String {
 
 /// Replaces the current line of standard error, which must be a terminal.
 pub fn redraw(text: &str) {
-    std::eprint!("\r\x1b[K{}", escape(&text));
+    if cfg!(unix) {
+        std::eprint!("\r\x1b[K{}", escape(&text));
+    } else {
+        std::eprint!("\r{:79}\r{:.79}", "", escape(&text));
+    }
+}
+
+/// Whether standard error is read by a person who wants colours (`NO_COLOR` is the convention of no-color.org).
+pub fn colours_stderr() -> bool {
+    wants_colour() && std::io::stderr().is_terminal()
+}
+
+/// The same for standard output.
+pub fn colours_stdout() -> bool {
+    wants_colour() && std::io::stdout().is_terminal()
+}
+
+fn wants_colour() -> bool {
+    let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    // The legacy console of Windows prints escape sequences as text.
+    let is_supported = cfg!(unix) || set("WT_SESSION");
+    is_supported && !set("NO_COLOR") && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
 #[cfg(test)]

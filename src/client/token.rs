@@ -1,8 +1,6 @@
 //! `shoal token`: what lets nodes into the cluster.
 
-use std::fs::{File, Permissions};
 use std::io::{IsTerminal, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,9 +13,9 @@ use super::client::resources::{items, text};
 use super::client::{self, JSON, Session};
 use super::failure::Failure;
 use super::get::table::ObjectTable;
-use shoal_kube::print::human_duration;
+use crate::system;
 use shoal_model::Timestamp;
-use shoal_world::clock::{Clock, SystemClock};
+use shoal_model::age::human_duration;
 
 const PATH: &str = "/shoal/v1/tokens";
 /// What every token starts with: the version of its form.
@@ -36,7 +34,7 @@ pub fn run(flags: &TokenFlags) -> Result<ExitCode, Failure> {
             TokenCommand::List(output) if output.is_json() => std::println!("{:#}", session.get(PATH, JSON).await?),
             TokenCommand::List(_) => {
                 let tokens = session.get(PATH, JSON).await?;
-                print!("{}", listed(&tokens, SystemClock.now()));
+                print!("{}", listed(&tokens, system::now()));
             }
             TokenCommand::Revoke { id } => {
                 check_id(id)?;
@@ -81,10 +79,11 @@ async fn create(session: &Session, ttl: Duration, uses: Option<u32>, output: Opt
 
 /// Writes a file that only its owner can read, as `--token-file` requires.
 fn write_token(path: &Path, token: &str) -> std::io::Result<()> {
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file = system::private_file().create(true).truncate(true).open(path)?;
     // An existing file keeps its mode when it is opened. A device such as /dev/stdout must keep it.
+    #[cfg(unix)]
     if file.metadata()?.is_file() {
-        file.set_permissions(Permissions::from_mode(0o600))?;
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
     }
     writeln!(file, "{token}")
 }
@@ -134,6 +133,9 @@ pub fn check(token: &str) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]

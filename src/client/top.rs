@@ -10,7 +10,7 @@ use crate::arguments::workloads::{TopFlags, TopResource};
 use crate::client::{self, JSON, Session, escape};
 use crate::failure::Failure;
 use crate::get::table::ObjectTable;
-use shoal_kube::json::{at, list, text};
+use shoal_document::pointer::{at, list, text};
 use shoal_model::{CollectTree as _, Quantity, SharedSort as _};
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";

@@ -4,9 +4,12 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-use crate::arguments::lifecycle::VersionFlags;
-use crate::doctor::QUICK_BUILD;
+use crate::arguments::tools::VersionFlags;
 use shoal_model::version::{VERSION, commit, is_quick_build};
+
+/// What `version`, `doctor` and `install` print about the binary of `make up`.
+pub const QUICK_BUILD: &str = "this is a quick build, which is several times slower and uses more memory; \
+    for production, use `cargo build --release` or `make dist`";
 
 /// Runs the command.
 pub fn run(flags: &VersionFlags) -> ExitCode {
@@ -27,7 +30,7 @@ pub fn to_json() -> Value {
         "version": VERSION,
         "commit": commit(),
         "quickBuild": is_quick_build(),
-        "kubernetesVersion": shoal_kube::VERSION,
+        "kubernetesVersion": shoal_model::version::KUBERNETES,
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     })
 }

@@ -6,18 +6,15 @@ use std::process::ExitCode;
 use serde::Serialize;
 
 use super::arguments::planning::WhyFlags;
-use super::client::{self, JSON, Session, escape, resources, snapshot, warnings};
+use super::client::{self, JSON, Session, escape, resources, warnings};
 use super::diagnosis::{self, argument, has_fault, one_line};
+use super::explain::Planners;
 use super::failure::{FAILED, Failure};
 use super::get::table::ObjectTable;
-use shoal_api::handlers::cluster_admin::explain::WhyRequest;
-use shoal_controllers::scheduler::{SOURCES, explain};
-use shoal_diagnosis::{Application, Diagnosis, DiagnosisRequest};
-use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
-use shoal_plan::explain::PlacementReport;
+use shoal_model::diagnosis::{Application, Diagnosis, DiagnosisRequest};
+use shoal_model::explain::PlacementReport;
 
-const FORMS: &str = "specify KIND/NAME, such as deployment/web, or a URL that starts with http:// or https://";
+pub const FORMS: &str = "specify KIND/NAME, such as deployment/web, or a URL that starts with http:// or https://";
 
 /// The output of `-o json`.
 #[derive(Serialize)]
@@ -29,10 +26,10 @@ struct Explanation {
 }
 
 /// Runs the command. A fault fails it, except for a pod without `--check`.
-pub fn run(flags: &WhyFlags) -> Result<ExitCode, Failure> {
+pub fn run(flags: &WhyFlags, planners: &dyn Planners) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
-        let request = build_request(&session, flags).await?;
+        let request = build_request(&session, flags, planners).await?;
         let pod = request.name.as_deref().filter(|_| request.kind.as_deref() == Some("Pod"));
         if flags.scheduling && pod.is_none() {
             return Err(Failure::usage("only pods are scheduled: shoal why pod/NAME --scheduling"));
@@ -52,7 +49,7 @@ pub fn run(flags: &WhyFlags) -> Result<ExitCode, Failure> {
         if let Some(name) = pod
             && (flags.scheduling || diagnosis.is_err() || !is_scheduled(&session, name).await)
         {
-            scheduling = Some(report(&session, name).await?);
+            scheduling = Some(planners.placement(&session, name).await?);
         }
         if let Err(failure) = &diagnosis {
             warnings::print(&format!("only the scheduling was checked: {}", failure.message()));
@@ -78,7 +75,11 @@ pub fn run(flags: &WhyFlags) -> Result<ExitCode, Failure> {
     })
 }
 
-async fn build_request(session: &Session, flags: &WhyFlags) -> Result<DiagnosisRequest, Failure> {
+async fn build_request(
+    session: &Session,
+    flags: &WhyFlags,
+    planners: &dyn Planners,
+) -> Result<DiagnosisRequest, Failure> {
     let Some(subject) = flags.subject.as_deref().filter(|subject| !subject.contains("://")) else {
         // The route of a URL can be in any namespace.
         let namespace = (flags.subject.is_none() && !flags.all_namespaces).then(|| session.namespace.clone());
@@ -91,7 +92,7 @@ async fn build_request(session: &Session, flags: &WhyFlags) -> Result<DiagnosisR
         _ => {
             let resource = resources::one(&resources::discover(session).await?, word);
             let resource = resource.map_err(|failure| Failure::new(format!("{}\n{FORMS}", failure.message())))?;
-            if shoal_diagnosis::resource_of(&resource.kind).is_none_or(|known| known.group != resource.group) {
+            if !planners.can_diagnose(&resource) {
                 let kinds = "a workload, pod, Service, Ingress, route, PersistentVolumeClaim or autoscaler";
                 return Err(Failure::new(format!("cannot diagnose a {}; specify {kinds}", resource.kind)));
             }
@@ -169,14 +170,4 @@ fn print_placement(name: &str, why: PlacementReport) {
         let scores = why.scores.into_iter().map(|(node, total, parts)| vec![node, total.to_string(), parts.join(" ")]);
         print!("\n{}", ObjectTable::plain(&["node", "score", "by plugin"], scores.collect()).render(false));
     }
-}
-
-async fn report(session: &Session, name: &str) -> Result<PlacementReport, Failure> {
-    let Ok(snapshot) = snapshot::read_if_allowed(session, SOURCES.iter().copied()).await? else {
-        let request = WhyRequest { namespace: session.namespace.clone(), pod: name.to_owned() };
-        return snapshot::explain_on_server(session, "why", &request).await;
-    };
-    let missing = || Failure::new(format!("there is no pod {name:?} in namespace {:?}; {FORMS}", session.namespace));
-    let pod = snapshot.get(&ObjectKey::new(id::PODS, &session.namespace, name)).ok_or_else(missing)?;
-    explain::report(pod, &snapshot).map_err(|error| Failure::new(error.to_string()))
 }

@@ -10,9 +10,9 @@ use crate::arguments::workloads::{RestartFlags, ScaleFlags, WorkloadFlags};
 use crate::client::resources::{self, NamedObjects};
 use crate::client::{self, JSON, Session, escape, warnings};
 use crate::failure::Failure;
-use shoal_controllers::sleep::ASLEEP;
-use shoal_kube::json::{at, is_true, list, number, set, text};
-use shoal_world::clock::{Clock as _, SystemClock};
+use crate::system;
+use shoal_document::pointer::{at, is_true, list, number, set, text};
+use shoal_model::well_known::ASLEEP_ANNOTATION;
 
 const MERGE_PATCH: &str = "application/merge-patch+json";
 /// The annotation of `kubectl rollout restart`.
@@ -38,7 +38,7 @@ pub fn restart(flags: &RestartFlags) -> Result<ExitCode, Failure> {
 
 /// Whether a workload has scaled to zero for lack of traffic.
 pub fn is_asleep(workload: &Value) -> bool {
-    number(workload, "/spec/replicas") == 0 && at(workload, "/metadata/annotations").get(ASLEEP).is_some()
+    number(workload, "/spec/replicas") == 0 && at(workload, "/metadata/annotations").get(ASLEEP_ANNOTATION).is_some()
 }
 
 /// A failure for one workload does not stop the others.
@@ -104,7 +104,7 @@ async fn scale_one(session: &Session, target: &ApplyTarget, flags: &ScaleFlags) 
         result => result?,
     };
     if flags.replicas == 0 && is_asleep(&workload) {
-        let stop = json!({ "metadata": { "annotations": { ASLEEP: null } }, "spec": { "replicas": 0 } });
+        let stop = json!({ "metadata": { "annotations": { ASLEEP_ANNOTATION: null } }, "spec": { "replicas": 0 } });
         session.write(Method::PATCH, &format!("{}?fieldManager=shoal-scale", target.path), MERGE_PATCH, &stop).await?;
         return Ok(Some("was asleep and is now stopped; connections no longer wake it".to_owned()));
     }
@@ -171,7 +171,7 @@ fn scale_warning(workload: &Value, autoscalers: &[Value], replicas: u32) -> Opti
 async fn restart_one(session: &Session, target: &ApplyTarget) -> Result<Option<String>, Failure> {
     let warning = check_restart(&session.get(&target.path, JSON).await?)?;
     // With whole seconds, a second restart could leave the template unchanged.
-    let annotations = json!({ RESTARTED_AT: SystemClock.now().rfc3339_micro() });
+    let annotations = json!({ RESTARTED_AT: system::now().rfc3339_micro() });
     let patch = json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
     session.write(Method::PATCH, &format!("{}?fieldManager=shoal-restart", target.path), MERGE_PATCH, &patch).await?;
     Ok(warning.map(str::to_owned))

@@ -21,8 +21,9 @@ mod scheduling;
 #[cfg(test)]
 mod tests;
 pub mod traffic;
-mod wire;
 mod workload;
+
+use shoal_model::diagnosis as wire;
 
 pub use application::{SubjectError, diagnose, sources};
 pub use facts::DiagnosisInput;

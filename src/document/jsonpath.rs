@@ -1,17 +1,12 @@
 //! `JSONPath` expressions of `CustomResourceDefinition`s: printer columns, selectable fields and the paths of scale.
 //! `shoal get` uses the lenient variants.
 //!
-//! `parse` reads a text into steps, `find` takes the steps through an object, `cell` prints what was found for a table.
+//! `parse` reads a text into steps, `find` takes the steps through an object.
 
-mod cell;
 mod find;
 mod parse;
-#[cfg(test)]
-mod tests;
 
 use serde_json::Value;
-
-pub use cell::cell;
 
 /// Bytes of a path. Those in use have some dozens.
 const TEXT_MAX: usize = 4096;

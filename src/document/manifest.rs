@@ -4,8 +4,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::decode::{Ambiguity, AmbiguousKey, Limits, SyntaxError, read_stream};
-use crate::json::{at, text};
+use crate::bounds::Limits;
+use crate::outcome::{Ambiguity, AmbiguousKey, SyntaxError};
+use crate::pointer::{at, text};
+use crate::stream::read_stream;
 use shoal_model::text::{LossyText, decode_lossy};
 
 /// The bytes and values that aliases may add to a file.

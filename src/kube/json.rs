@@ -8,8 +8,6 @@ mod scan;
 mod tests;
 mod write;
 
-use std::cmp::Ordering;
-
 use serde_json::Value;
 
 pub(crate) use self::read::Reader;
@@ -17,66 +15,7 @@ pub use self::read::read;
 pub(crate) use self::scan::is_plain;
 pub(crate) use self::write::write_escaped;
 pub use self::write::{TooDeep, close, write_key, write_string, write_value};
-
-/// Whatever is there; null where nothing is.
-pub fn at<'v>(value: &'v Value, pointer: &str) -> &'v Value {
-    // `Value::pointer` allocates twice for each step, to undo escapes that few pointers have.
-    let Some(mut path) = pointer.strip_prefix('/') else { return value.pointer(pointer).unwrap_or(&Value::Null) };
-    let mut found = value;
-    loop {
-        let length = path.bytes().position(|byte| matches!(byte, b'/' | b'~')).unwrap_or(path.len());
-        let (step, rest) = path.split_at(length);
-        let next = match found {
-            _ if rest.starts_with('~') => return value.pointer(pointer).unwrap_or(&Value::Null),
-            Value::Array(items) => step.parse::<usize>().ok().and_then(|index| items.get(index)),
-            _ => field(found, step),
-        };
-        match (next, rest.strip_prefix('/')) {
-            (Some(next), Some(rest)) => (found, path) = (next, rest),
-            (last, _) => return last.unwrap_or(&Value::Null),
-        }
-    }
-}
-
-/// The value at a path of field names, to change it. Unlike `Value::pointer_mut`, it allocates nothing.
-pub fn nested_mut<'v>(value: &'v mut Value, path: &[&str]) -> Option<&'v mut Value> {
-    path.iter().try_fold(value, |value, name| value.as_object_mut()?.get_mut(*name))
-}
-
-/// A field of an object.
-pub fn field<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
-    /// Up to here comparing lengths is cheaper than the map's search, which compares the bytes of every key that it passes.
-    const FEW: usize = 16;
-    let fields = object.as_object()?;
-    if fields.len() > FEW {
-        return fields.get(name);
-    }
-    let first = name.as_bytes().first();
-    for (key, value) in fields {
-        // The keys are sorted.
-        match key.as_bytes().first().cmp(&first) {
-            Ordering::Equal if is_same(key, name) => return Some(value),
-            Ordering::Greater => break,
-            _ => {}
-        }
-    }
-    None
-}
-
-/// Compares two names. For the usual lengths, two overlapping loads are cheaper than a call of `memcmp`.
-#[inline]
-pub(crate) fn is_same(one: &str, other: &str) -> bool {
-    fn has_same_ends<const N: usize>(one: &[u8], other: &[u8]) -> bool {
-        one.first_chunk::<N>() == other.first_chunk() && one.last_chunk::<N>() == other.last_chunk()
-    }
-    let (one, other) = (one.as_bytes(), other.as_bytes());
-    match one.len() {
-        length if length != other.len() => false,
-        4..=8 => has_same_ends::<4>(one, other),
-        9..=16 => has_same_ends::<8>(one, other),
-        _ => one == other,
-    }
-}
+pub use shoal_document::pointer::{at, field, is_same, is_true, list, nested_mut, number, set, text};
 
 /// A lower bound on the length of a value's JSON. Escapes do not count, and other scalars than strings count one byte.
 pub(crate) fn min_length(value: &Value) -> usize {
@@ -85,32 +24,5 @@ pub(crate) fn min_length(value: &Value) -> usize {
         Value::Array(items) => items.iter().fold(1, |sum, item| sum + min_length(item) + 1),
         Value::Object(fields) => fields.iter().fold(1, |sum, (name, field)| sum + name.len() + min_length(field) + 4),
         _ => 1,
-    }
-}
-
-/// A text.
-pub fn text<'v>(value: &'v Value, pointer: &str) -> &'v str {
-    at(value, pointer).as_str().unwrap_or_default()
-}
-
-/// An integer.
-pub fn number(value: &Value, pointer: &str) -> i64 {
-    at(value, pointer).as_i64().unwrap_or_default()
-}
-
-/// A yes or no.
-pub fn is_true(value: &Value, pointer: &str) -> bool {
-    at(value, pointer).as_bool().unwrap_or_default()
-}
-
-/// A list.
-pub fn list<'v>(value: &'v Value, pointer: &str) -> &'v [Value] {
-    at(value, pointer).as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Sets a field of an object; of anything else, nothing.
-pub fn set(object: &mut Value, field: &str, to: impl Into<Value>) {
-    if let Some(object) = object.as_object_mut() {
-        object.insert(field.into(), to.into());
     }
 }

@@ -7,7 +7,7 @@
 //! `dns_config` the ConfigMap of cluster DNS; `discovery` and `openapi` documents; `json` reads untyped objects; `manifest` reads the objects of a file; `fuzz` what must hold of any bytes.
 
 /// The version of Kubernetes that is spoken here, as the server, its nodes and its documents name it.
-pub const VERSION: &str = "v1.37.2+shoal";
+pub const VERSION: &str = shoal_model::version::KUBERNETES;
 
 pub mod abridged;
 pub mod address;
@@ -32,7 +32,6 @@ pub mod json;
 pub mod jsonpath;
 pub mod kinds;
 pub mod managed;
-pub mod manifest;
 pub mod no_effect;
 pub mod object;
 pub mod openapi;
@@ -47,4 +46,5 @@ pub mod strategy;
 pub mod structural;
 pub mod validate;
 
+pub use shoal_document::manifest;
 pub use shoal_typed::Typed;

@@ -57,9 +57,8 @@ pub use self::update::note_update;
 use self::update::{from_nothing, restrict};
 use crate::resource::Resource;
 use crate::status::{Reason, Status};
+pub use shoal_model::well_known::LAST_APPLIED;
 
-/// What kubectl keeps of its client-side applies.
-pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Managers whose tools wrote [`LAST_APPLIED`] before they applied on the server.
 const FORMERLY_CLIENT_SIDE: [&str; 2] = ["kubectl", "shoal"];
 

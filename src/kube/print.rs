@@ -1,9 +1,8 @@
 //! Objects as `kubectl get` shows them: the server's Table, and objects reduced to their metadata.
 //!
-//! Rooms: `column` what a column is; `age` times as people read them; `peek` reads fields of untyped objects; `pod`,
+//! Rooms: `column` what a column is; `peek` reads fields of untyped objects; `pod`,
 //! `workload`, `network`, `cluster` the columns and cells of each kind, `printer` what puts them together.
 
-mod age;
 pub(crate) mod cluster;
 pub(crate) mod column;
 pub(crate) mod network;
@@ -19,8 +18,8 @@ use serde_json::{Map, Value};
 use super::resource::Resource;
 use shoal_model::{CollectTree as _, Timestamp};
 
-pub use self::age::{age, human_duration};
 pub use self::printer::Printer;
+pub use shoal_model::age::{age, human_duration};
 
 /// How much of an object a table row carries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -166,7 +166,7 @@ impl Status {
 
     /// 404 for a path that leads nowhere. Its details are there and empty, which clients rely on.
     pub fn no_such_path() -> Self {
-        Self::new(Reason::NotFound, "the server could not find the requested resource").about("", "", "")
+        Self::new(Reason::NotFound, shoal_model::well_known::NO_SUCH_PATH).about("", "", "")
     }
 
     /// 409 for a name that is taken.

@@ -1,6 +1,6 @@
 //! Times the way people read them. Rules: `k8s.io/apimachinery/pkg/util/duration`.
 
-use shoal_model::Timestamp;
+use crate::Timestamp;
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;

@@ -150,12 +150,13 @@ impl ObjectRef {
 }
 
 impl Defect {
-    pub(crate) fn new(link: PathLink, reason: &str, object: ObjectRef, message: String, cure: &str) -> Self {
+    pub fn new(link: PathLink, reason: &str, object: ObjectRef, message: String, cure: &str) -> Self {
         Self { link, reason: reason.into(), object, message, cure: cure.into(), ..Self::default() }
     }
 
     /// Adds a line of evidence, unless it is empty.
-    pub(crate) fn with_evidence(mut self, line: &str) -> Self {
+    #[must_use]
+    pub fn with_evidence(mut self, line: &str) -> Self {
         if !line.is_empty() {
             self.evidence.push(line.into());
         }

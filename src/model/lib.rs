@@ -1,9 +1,12 @@
 //! Values that every layer speaks: ids, keys, revisions, selectors, quantities, time, address ranges. Pure; imports nothing above.
 
+pub mod age;
 pub mod authority;
 pub mod backoff;
 pub mod cidr;
+pub mod diagnosis;
 pub mod dns_config;
+pub mod explain;
 pub mod id;
 pub mod intern;
 pub mod ip_family;
@@ -17,6 +20,7 @@ pub mod sort;
 pub mod text;
 pub mod time;
 pub mod version;
+pub mod well_known;
 
 pub use backoff::Backoff;
 pub use cidr::Cidr;

@@ -44,6 +44,19 @@ pub enum Operator {
     Less(i64),
 }
 
+impl Operator {
+    /// The operator of an entry of `matchExpressions`. An unknown one matches nothing.
+    pub fn named(name: &str, values: Vec<String>) -> Self {
+        match name {
+            "NotIn" => Self::NotIn(values),
+            "Exists" => Self::Exists,
+            "DoesNotExist" => Self::Absent,
+            "In" => Self::In(values),
+            _ => Self::In(Vec::new()),
+        }
+    }
+}
+
 /// A conjunction of `field=value` / `field!=value` terms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FieldSelector {

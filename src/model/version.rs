@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The release, such as `0.2.0`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The version of Kubernetes whose API is served.
+pub const KUBERNETES: &str = "v1.37.2+shoal";
 
 static COMMIT: OnceLock<&'static str> = OnceLock::new();
 static IS_QUICK_BUILD: AtomicBool = AtomicBool::new(false);

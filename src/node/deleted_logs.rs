@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use shoal_model::well_known::ALL_PODS;
 use shoal_model::{SharedSort as _, Timestamp};
 
 /// The node page. A [`DeletedLogRequest`] in JSON follows it.
 pub const PAGE_PREFIX: &str = "shoal/deleted-logs/";
-/// The pod name that lists all deleted pods of a namespace. No pod can have it.
-pub const ALL_PODS: &str = "_";
 /// Maximum number of pods whose logs a node retains.
 pub const MAX_PODS: u64 = 1024;
 /// Maximum number of labels in a record.

@@ -12,13 +12,7 @@ pub fn of_object(selector: &meta::LabelSelector) -> LabelSelector {
     let mut out = of_map(selector.match_labels.as_ref());
     for one in selector.match_expressions.iter().flatten() {
         let values = one.values.clone().unwrap_or_default();
-        let operator = match one.operator.as_str() {
-            "NotIn" => Operator::NotIn(values),
-            "Exists" => Operator::Exists,
-            "DoesNotExist" => Operator::Absent,
-            "In" => Operator::In(values),
-            _ => Operator::In(Vec::new()),
-        };
+        let operator = Operator::named(&one.operator, values);
         out.requirements.push(Requirement { key: one.key.clone(), operator });
     }
     out

@@ -27,7 +27,7 @@ const TEXT: &str = "100101201202205206300302303304305306307402405406407408409410
     application/xml,application/xhtml+xml,text/plain,text/javascript,publicprivatemax-age=gzip,deflate,\
     sdchcharset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
-pub(super) static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
+pub static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut bytes = Vec::new();
     for word in WORDS.split(' ').map(|word| word.replace('_', " ")) {
         bytes.extend(u32::try_from(word.len()).unwrap_or_default().to_be_bytes());
@@ -42,6 +42,12 @@ pub type Headers = BTreeMap<String, String>;
 
 /// Reads the blocks of one side, in their order.
 pub struct HeaderDecoder(Decompress);
+
+impl Default for HeaderDecoder {
+    fn default() -> Self {
+        Self::new()
+    }
+}
 
 impl HeaderDecoder {
     /// For a new connection.

@@ -61,7 +61,7 @@ fn messages_use_standard_terms() {
 #[test]
 fn cli_help_uses_standard_terms() {
     let mut faults = Vec::new();
-    for file in sources().iter().filter(|file| file.name.starts_with("src/cli/")) {
+    for file in sources().iter().filter(|file| matches!(file.layer().as_deref(), Some("cli" | "client"))) {
         for (number, help) in clap_comments(&file.text) {
             faults.extend(dialect(help).map(|advice| format!("{}:{number}: {advice}", file.name)));
         }

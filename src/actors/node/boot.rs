@@ -55,9 +55,7 @@ use shoal_world::World;
 use shoal_world::clock::{Clock, SystemClock};
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SystemEntropy;
-
-/// The administrator's kubeconfig in the data directory of the node that founded the cluster.
-pub const ADMIN_KUBECONFIG: &str = "admin.kubeconfig";
+pub use shoal_model::well_known::ADMIN_KUBECONFIG;
 
 /// Why a node did not start. Nothing that ran before was touched.
 #[derive(Debug, thiserror::Error)]

@@ -43,6 +43,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_mesh::fabric::Duplex;
 use shoal_mesh::identity::ADMIN;
 use shoal_model::authority::MAX_OVERLAP;
+pub use shoal_model::well_known::MAX_TOKEN_TTL;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
@@ -51,8 +52,6 @@ use shoal_registry::authz::{Authorizer, is_administrator};
 
 /// Lifetime of a token where the request names none.
 pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
-/// Longest lifetime of a token: it is a secret that lies around.
-pub const MAX_TOKEN_TTL: Duration = Duration::from_hours(365 * 24);
 /// Most uses of a token that may be counted.
 pub const MAX_TOKEN_USES: u32 = 100_000;
 /// How long an answer may take; the cluster has no quorum then, most likely.

@@ -1,4 +1,4 @@
-//! Flags of `shoal token`, `shoal control`, `shoal admission`, `shoal upgrade` and `shoal recover`.
+//! Flags of `shoal control`, `shoal admission`, `shoal upgrade` and `shoal recover`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,46 +8,6 @@ use clap::{ArgGroup, Args, Subcommand};
 use super::{ClientFlags, JsonOutputFlag, duration};
 use shoal_procedure::upgrade::operation::Checksum;
 use shoal_registry::admission::bypass::MAX_DURATION;
-
-/// Flags of `shoal token`.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  shoal token create --ttl 1h --uses 2 --output token\n  shoal token list\n  shoal token revoke 3k9x2f"
-)]
-pub struct TokenFlags {
-    /// How to reach the API
-    #[command(flatten)]
-    pub client: ClientFlags,
-    /// What to do
-    #[command(subcommand)]
-    pub command: TokenCommand,
-}
-
-/// What to do with tokens.
-#[derive(Debug, Subcommand)]
-pub enum TokenCommand {
-    /// Create a join token and print it
-    Create {
-        /// Lifetime of the token, such as 90m, 24h or 7d
-        #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = lifetime)]
-        ttl: Duration,
-        /// Maximum number of nodes that can join with it [default: unlimited]
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
-        uses: Option<u32>,
-        /// Write the token to this file, with mode 0600, instead of printing it
-        #[arg(short, long, value_name = "FILE", value_parser = output_file)]
-        output: Option<PathBuf>,
-    },
-    /// List tokens, without their secrets
-    #[command(visible_alias = "ls")]
-    List(JsonOutputFlag),
-    /// Revoke a token; nodes that joined with it remain members
-    Revoke {
-        /// Token ID, as shown by `shoal token list`
-        #[arg(value_name = "ID")]
-        id: String,
-    },
-}
 
 /// Flags of `shoal control`.
 #[derive(Debug, Args)]
@@ -181,18 +141,4 @@ pub struct RecoverFlags {
     /// Output format
     #[command(flatten)]
     pub output: JsonOutputFlag,
-}
-
-/// Other commands take a format after `-o`, so a file with the name of a format is almost certainly a mistake.
-fn output_file(text: &str) -> Result<PathBuf, String> {
-    if ["json", "yaml", "wide"].contains(&text) {
-        return Err(format!("expected a file, not a format; write ./{text} for a file of that name"));
-    }
-    Ok(text.into())
-}
-
-pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
-    let bounds = Duration::from_secs(1)..=shoal_api::handlers::cluster_admin::MAX_TOKEN_TTL;
-    let read = duration::with_units(text).ok().filter(|ttl| bounds.contains(ttl));
-    read.ok_or_else(|| "expected a duration such as 90m, 24h or 7d, of at least 1s and at most 365d".into())
 }

@@ -109,15 +109,6 @@ pub struct SupportBundleFlags {
     pub timeout: Duration,
 }
 
-/// Flags of `shoal version`.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  shoal version\n  shoal version -o json")]
-pub struct VersionFlags {
-    /// Text or JSON
-    #[command(flatten)]
-    pub output: JsonOutputFlag,
-}
-
 fn timeout(text: &str) -> Result<Duration, String> {
     let bounds = Duration::from_secs(1)..=Duration::from_hours(24);
     let timeout = crate::settings::duration(text).ok().filter(|timeout| bounds.contains(timeout));

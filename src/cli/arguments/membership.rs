@@ -1,4 +1,4 @@
-//! Flags for joining a cluster, listing its members, draining them and leaving it.
+//! Flags for joining a cluster, draining its members and leaving it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,21 +9,6 @@ use super::ClientFlags;
 use crate::confirm::Confirmation;
 use crate::settings;
 use shoal_plan::cluster::registration::initial::InitialNodeConfig;
-
-/// Flags of `shoal members`.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  shoal members\n  shoal members -o wide\n  shoal members -o json")]
-pub struct MembersFlags {
-    /// How to reach the API
-    #[command(flatten)]
-    pub client: ClientFlags,
-    /// Output format
-    #[arg(short, long, value_name = "FORMAT", value_parser = ["wide", "json"])]
-    pub output: Option<String>,
-    /// Do not print the header
-    #[arg(long)]
-    pub no_headers: bool,
-}
 
 /// Flags of `shoal drain`.
 #[derive(Debug, Args)]

@@ -3,14 +3,11 @@
 use std::sync::Arc;
 
 use http::Method;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::resources::{items, text};
 use super::{JSON, Session, request};
 use crate::failure::Failure;
-use shoal_api::handlers::cluster_admin::explain;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -21,22 +18,6 @@ use shoal_plan::storage::volume_snapshot;
 /// Lists these built-in resources in all namespaces, one after the other.
 pub async fn read(session: &Session, resources: impl IntoIterator<Item = ResourceId>) -> Result<Snapshot, Failure> {
     read_if_allowed(session, resources).await?
-}
-
-/// Has the server answer `question` (`why`, `trace` or `plan`) for a user who cannot read a snapshot.
-pub async fn explain_on_server<T: DeserializeOwned>(
-    session: &Session,
-    question: &str,
-    body: &impl Serialize,
-) -> Result<T, Failure> {
-    let path = format!("{}{question}", explain::PREFIX);
-    let body = serde_json::to_value(body)?;
-    match session.client.request(request(Method::POST, &path, JSON, Some((JSON, &body)))?).await {
-        Err(kube::Error::Api(status)) if status.code == 403 && status.details.is_none() => Err(Failure::new(
-            "the server runs an older release, on which this command needs permission to list objects in all namespaces",
-        )),
-        answer => answer.map_err(|error| session.explain(error)),
-    }
 }
 
 /// Like [`read`]. The inner error is the server's response if the user may not list one of the resources.

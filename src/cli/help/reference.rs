@@ -13,7 +13,7 @@ const CONNECTION_HEADING: &str = "Connection options";
 const INTRODUCTION: &str = "\
 # Command line reference
 
-This page is generated from the definitions behind `shoal --help`. To change it, edit `src/cli/arguments/` and run
+This page is generated from the definitions behind `shoal --help`. To change it, edit the flags in `src/cli` or `src/client` and run
 `UPDATE_CLI_REFERENCE=1 cargo test -p shoal-cli cli_reference`.
 
 ## Conventions
@@ -36,7 +36,7 @@ fn page() -> String {
     let get = root.find_subcommand("get").unwrap();
     write_flags(&mut out, get.get_arguments().filter(|flag| is_connection_flag(flag)));
     out.push_str("\n## Commands\n\n| Group | Commands |\n| --- | --- |\n");
-    let groups = super::grouped(&root);
+    let groups = shoal_client::help::grouped(&root);
     for (title, commands) in &groups {
         let links: Vec<_> = commands.iter().map(|command| format!("[{0}](#shoal-{0})", command.get_name())).collect();
         writeln!(out, "| {title} | {} |", links.join(", ")).unwrap();

@@ -6,6 +6,8 @@ use clap::error::ErrorKind;
 
 use super::*;
 use crate::arguments::Command as Parsed;
+use shoal_client::command::ClientCommand;
+use shoal_client::help::{GROUPS, help_template, move_leading_flags};
 
 const RELEASED_FLAGS: &str = include_str!("released_flags.txt");
 
@@ -105,7 +107,9 @@ fn bare_numbers_keep_their_released_unit() {
         let parsed = |line| format!("{:?}", parse_line(&format!("shoal {line}")).unwrap());
         assert_eq!(parsed(bare), parsed(with_unit));
     }
-    let Ok(Parsed::Apply(flags)) = parse_line("shoal apply -f x --timeout 7") else { panic!("not parsed") };
+    let Ok(Parsed::Client(ClientCommand::Apply(flags))) = parse_line("shoal apply -f x --timeout 7") else {
+        panic!("not parsed")
+    };
     assert_eq!(flags.timeout, Duration::from_secs(7));
 }
 

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use shoal_client::arguments::duration::DURATION_UNITS;
+pub use shoal_client::arguments::duration::exact as duration;
 use shoal_mesh::member::MAX_ADDRESSES;
 use shoal_runtime::network::{Cidr, IpRanges};
 
@@ -13,9 +15,6 @@ use shoal_runtime::network::{Cidr, IpRanges};
 const MAX_SEEDS: usize = 64;
 /// Bounds of `mesh.certificate_lifetime`: time to renew, and the longest that a stolen certificate may be of use.
 const CERTIFICATE_LIFETIME: RangeInclusive<Duration> = Duration::from_mins(1)..=Duration::from_hours(365 * 24);
-
-/// The units of durations and their milliseconds, the largest first.
-const DURATION_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 /// A path that is not empty.
 pub fn path(text: &str) -> Result<PathBuf, String> {
@@ -170,27 +169,6 @@ pub fn identifier(text: &str) -> Result<String, String> {
 pub fn number<T: FromStr + PartialOrd + std::fmt::Display>(text: &str, range: RangeInclusive<T>) -> Result<T, String> {
     let parsed = text.parse().ok().filter(|value| range.contains(value));
     parsed.ok_or_else(|| format!("a number from {} to {}", range.start(), range.end()))
-}
-
-/// One or more numbers with units: `90s`, `7d`, `1h30m`. Zero needs no unit.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let expected = || "a duration such as 500ms, 90s, 10m, 1h or 7d".to_string();
-    if text == "0" {
-        return Ok(Duration::ZERO);
-    }
-    let mut total = 0_u64;
-    let mut rest = text;
-    loop {
-        let (digits, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
-        let (_, factor) = DURATION_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(expected)?;
-        let millis = digits.parse::<u64>().ok().and_then(|value| value.checked_mul(*factor));
-        total = millis.and_then(|millis| total.checked_add(millis)).ok_or_else(expected)?;
-        if after.is_empty() {
-            return Ok(Duration::from_millis(total));
-        }
-        rest = after;
-    }
 }
 
 /// A duration in its largest whole unit.

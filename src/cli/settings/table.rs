@@ -28,6 +28,7 @@ use super::LogFormat;
 use super::parse;
 use super::row::{Setting, many, one};
 use shoal_actors::settings::RuntimeKind;
+pub use shoal_client::spelling::nearest;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
@@ -341,28 +342,4 @@ fn keep(list: &mut Vec<String>, items: &[String]) -> Result<(), String> {
 /// The row of a key.
 pub fn find(key: &str) -> Option<&'static Setting> {
     all().find(|setting| setting.key == key)
-}
-
-/// The known name nearest to a mistaken one, where one is near.
-pub fn nearest(mistaken: &str, names: impl Iterator<Item = String>) -> Option<String> {
-    names
-        .map(|name| (distance(mistaken, &name), name))
-        .filter(|(distance, name)| *distance <= 2.max(name.len() / 3))
-        .min()
-        .map(|(_, name)| name)
-}
-
-/// Insertions, removals and replacements between two words.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut next = vec![i + 1];
-        for ((y, above), diagonal) in b.iter().zip(row.iter().skip(1)).zip(&row) {
-            let left = next.last().copied().unwrap_or_default();
-            next.push((diagonal + usize::from(x != *y)).min(above + 1).min(left + 1));
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or_default()
 }

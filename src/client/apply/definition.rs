@@ -8,7 +8,7 @@ use crate::client::Session;
 use crate::client::manifest::Manifest;
 use crate::client::resources::{self, Resource};
 use crate::failure::Failure;
-use shoal_kube::json::{list, text};
+use shoal_document::pointer::{list, text};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

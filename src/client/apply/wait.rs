@@ -12,7 +12,7 @@ use crate::client::resources::{items, text};
 use crate::client::{Session, warnings};
 use crate::diagnosis::{self, describe_fault};
 use crate::failure::Failure;
-use shoal_diagnosis::{Defect, PathLink};
+use shoal_model::diagnosis::{Defect, PathLink};
 
 /// The pause after a round of reads, for each object that is not ready.
 const POLL: Duration = Duration::from_millis(100);

@@ -2,11 +2,33 @@
 
 use std::time::Duration;
 
-use crate::settings;
-
 /// Longer durations are shortened to this, so that adding one to the current time cannot overflow.
 const MAX: Duration = Duration::from_hours(100 * 365 * 24);
 const EXPECTED: &str = "expected a duration such as 90s, 5m, 1h30m or 7d";
+/// The units and their milliseconds.
+pub const DURATION_UNITS: [(&str, u64); 5] =
+    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+
+/// One or more numbers with units: `90s`, `7d`, `1h30m`. Zero needs no unit.
+pub fn exact(text: &str) -> Result<Duration, String> {
+    let expected = || "a duration such as 500ms, 90s, 10m, 1h or 7d".to_string();
+    if text == "0" {
+        return Ok(Duration::ZERO);
+    }
+    let mut total = 0_u64;
+    let mut rest = text;
+    loop {
+        let (digits, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
+        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
+        let (_, factor) = DURATION_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(expected)?;
+        let millis = digits.parse::<u64>().ok().and_then(|value| value.checked_mul(*factor));
+        total = millis.and_then(|millis| total.checked_add(millis)).ok_or_else(expected)?;
+        if after.is_empty() {
+            return Ok(Duration::from_millis(total));
+        }
+        rest = after;
+    }
+}
 
 /// Parses one or more numbers with units, such as `90s` or `1h30m`.
 ///
@@ -19,7 +41,7 @@ pub fn with_units(text: &str) -> Result<Duration, String> {
         let unit_start = rest.trim_start_matches(|character: char| character.is_ascii_digit());
         let next = unit_start.trim_start_matches(|character: char| !character.is_ascii_digit());
         let (part, _) = rest.split_at(rest.len() - next.len());
-        total = total.saturating_add(settings::duration(part).map_err(|_| EXPECTED)?);
+        total = total.saturating_add(exact(part).map_err(|_| EXPECTED)?);
         if next.is_empty() {
             return Ok(total.min(MAX));
         }
@@ -36,7 +58,7 @@ pub fn or_seconds(text: &str) -> Result<Duration, String> {
 }
 
 /// The length of a simulation in minutes; a bare number is minutes.
-pub(super) fn simulated_minutes(text: &str) -> Result<u64, String> {
+pub fn simulated_minutes(text: &str) -> Result<u64, String> {
     let whole_minutes = || {
         let duration = with_units(text).ok().filter(|duration| duration.as_millis() % 60_000 == 0)?;
         Some(duration.as_secs() / 60)

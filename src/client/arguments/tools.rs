@@ -1,8 +1,10 @@
-//! Flags of the commands that generate shell completions and man pages.
+//! Flags of the commands that generate shell completions and man pages, and of `shoal version`.
 
 use std::path::PathBuf;
 
 use clap::Args;
+
+use super::JsonOutputFlag;
 
 /// Flags of `shoal completion`.
 #[derive(Debug, Args)]
@@ -22,4 +24,13 @@ pub struct ManFlags {
     /// Directory for the pages; it is created if necessary
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
+}
+
+/// Flags of `shoal version`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  shoal version\n  shoal version -o json")]
+pub struct VersionFlags {
+    /// Text or JSON
+    #[command(flatten)]
+    pub output: JsonOutputFlag,
 }

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 ///
 /// Unless a flag names the file, the other files in `$KUBECONFIG` are merged as kubectl does. Without that variable, a
 /// context that the local node's kubeconfig lacks is looked up in `~/.kube/config`.
-pub(super) fn load(flags: &ClientFlags, mut path: PathBuf) -> Result<(Kubeconfig, PathBuf), Failure> {
+pub fn load(flags: &ClientFlags, mut path: PathBuf) -> Result<(Kubeconfig, PathBuf), Failure> {
     let read_named =
         |path: &Path| read(path).map_err(|failure| failure.context(&format!("cannot use {}", path.display())));
     let mut config = read_named(&path)?;
@@ -25,7 +25,7 @@ pub(super) fn load(flags: &ClientFlags, mut path: PathBuf) -> Result<(Kubeconfig
         }
     }
     let Some(context) = &flags.context else { return Ok((config, path)) };
-    let home = std::env::var_os("HOME").map(|home| Path::new(&home).join(".kube/config"));
+    let home = crate::system::home_kubeconfig();
     let needs_home = is_implicit && list.is_none() && !config.contexts.iter().any(|named| named.name == *context);
     if let Some(home) = home.filter(|home| needs_home && home.exists()) {
         config = read_named(&home)?;
@@ -54,14 +54,18 @@ pub(super) fn parse(text: &str) -> Result<Kubeconfig, Failure> {
 
 /// Reads a kubeconfig. Relative paths in it are relative to its directory.
 pub(super) fn read(path: &Path) -> Result<Kubeconfig, Failure> {
-    let mut config = parse(&shoal_world::text_file::read(path)?)?;
+    let mut config = parse(&shoal_model::text::decode(&std::fs::read(path)?)?)?;
     let directory = path.parent().unwrap_or(Path::new(""));
     let resolve = |file: &mut String| *file = directory.join(&*file).to_string_lossy().into_owned();
     let clusters = config.clusters.iter_mut().filter_map(|named| named.cluster.as_mut());
     clusters.filter_map(|cluster| cluster.certificate_authority.as_mut()).for_each(resolve);
     for user in config.auth_infos.iter_mut().filter_map(|named| named.auth_info.as_mut()) {
         // A command without a slash is searched in PATH.
-        let command = user.exec.as_mut().and_then(|exec| exec.command.as_mut()).filter(|command| command.contains('/'));
+        let command = user
+            .exec
+            .as_mut()
+            .and_then(|exec| exec.command.as_mut())
+            .filter(|command| command.contains(std::path::is_separator));
         let files = [user.client_certificate.as_mut(), user.client_key.as_mut(), user.token_file.as_mut(), command];
         files.into_iter().flatten().for_each(resolve);
     }

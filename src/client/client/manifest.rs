@@ -17,7 +17,7 @@ use super::warnings;
 use crate::arguments::ClientFlags;
 use crate::arguments::manifests::ManifestFlags;
 use crate::failure::Failure;
-use shoal_kube::json;
+use shoal_document::pointer;
 
 /// An object and its location.
 #[derive(Debug, Clone, PartialEq)]
@@ -31,18 +31,18 @@ pub struct Manifest {
 impl Manifest {
     /// Whether the object is a CustomResourceDefinition.
     pub fn is_crd(&self) -> bool {
-        json::text(&self.object, "/kind") == "CustomResourceDefinition"
-            && json::text(&self.object, "/apiVersion").starts_with("apiextensions.k8s.io/")
+        pointer::text(&self.object, "/kind") == "CustomResourceDefinition"
+            && pointer::text(&self.object, "/apiVersion").starts_with("apiextensions.k8s.io/")
     }
 
     /// Whether this is a CustomResourceDefinition that serves the `apiVersion` and `kind` of `other`.
     pub fn defines(&self, other: &Self) -> bool {
-        let Some((group, version)) = json::text(&other.object, "/apiVersion").split_once('/') else { return false };
-        let serves = |entry: &Value| json::text(entry, "/name") == version && json::at(entry, "/served") == true;
+        let Some((group, version)) = pointer::text(&other.object, "/apiVersion").split_once('/') else { return false };
+        let serves = |entry: &Value| pointer::text(entry, "/name") == version && pointer::at(entry, "/served") == true;
         self.is_crd()
-            && json::text(&self.object, "/spec/group") == group
-            && json::text(&self.object, "/spec/names/kind") == json::text(&other.object, "/kind")
-            && json::list(&self.object, "/spec/versions").iter().any(serves)
+            && pointer::text(&self.object, "/spec/group") == group
+            && pointer::text(&self.object, "/spec/names/kind") == pointer::text(&other.object, "/kind")
+            && pointer::list(&self.object, "/spec/versions").iter().any(serves)
     }
 
     /// Prints a warning if the object names another namespace than `--namespace`. The object's namespace is used.

@@ -158,7 +158,7 @@ pub fn one(resources: &[Resource], word: &str) -> Result<Resource, Failure> {
     let found = resources.iter().find(|resource| resource.is_called(&word));
     found.cloned().ok_or_else(|| {
         let names = resources.iter().flat_map(|resource| [resource.plural.clone(), resource.singular.clone()]);
-        let near = crate::settings::nearest(&word, names).map(|name| format!("; did you mean {name:?}?"));
+        let near = crate::spelling::nearest(&word, names).map(|name| format!("; did you mean {name:?}?"));
         Failure::new(format!("the server has no resource {word:?}{}", near.unwrap_or_default()))
     })
 }

@@ -28,7 +28,7 @@ impl ServerWarnings {
 
 /// Prints a warning without the control characters that a server or a file put into it.
 pub fn print(text: &str) {
-    let label = if crate::logging::colours_stderr() { "\x1b[1;33mwarning\x1b[0m" } else { "warning" };
+    let label = if crate::terminal::colours_stderr() { "\x1b[1;33mwarning\x1b[0m" } else { "warning" };
     std::eprintln!("{label}: {}", text.replace(char::is_control, " "));
 }
 

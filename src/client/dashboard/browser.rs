@@ -1,12 +1,12 @@
 //! Opens a link in the user's browser, and suggests the SSH command for a browser on another computer.
 
 use std::env;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+#[cfg(unix)]
 use nix::unistd::{Uid, User, gethostname};
 use tokio::process::Command;
 
@@ -22,15 +22,16 @@ pub(super) struct RedirectFile {
 }
 
 impl RedirectFile {
-    fn create(directory: &Path, link: &str, owner: Option<&User>) -> Result<Self, Failure> {
+    fn create(directory: &Path, link: &str) -> Result<Self, Failure> {
         let path = directory.join(format!("shoal-dashboard-{}.html", generate_secret()?));
         // `create_new` follows no symbolic link, so root may write to another user's directory.
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        let mut file = crate::system::private_file().create_new(true).open(&path)?;
         let created = Self { path };
         let link = link.replace('&', "&amp;").replace('"', "&quot;");
         writeln!(file, r#"<!doctype html><meta http-equiv="refresh" content="0;url={link}">"#)?;
-        if let Some(owner) = owner {
-            fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
+        #[cfg(unix)]
+        if let Some(owner) = sudo_user() {
+            std::os::unix::fs::fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
         }
         Ok(created)
     }
@@ -42,17 +43,15 @@ impl Drop for RedirectFile {
     }
 }
 
-/// Starts `$BROWSER`, or `xdg-open` in a graphical session. Does nothing if there is neither.
+/// Starts `$BROWSER`, or the default browser in a graphical session. Does nothing if there is neither.
 ///
 /// The caller must retain the file until the browser has logged in.
 pub(super) fn open(link: &str) -> Option<RedirectFile> {
-    let has_display = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).is_some();
-    let program = variable("BROWSER").or_else(|| has_display.then(|| "xdg-open".to_owned()))?;
-    let user = sudo_user();
-    let directory = redirect_directory(user.as_ref());
-    match RedirectFile::create(&directory, link, user.as_ref()) {
+    let program = variable("BROWSER").or_else(|| default_opener().map(str::to_owned))?;
+    let directory = redirect_directory();
+    match RedirectFile::create(&directory, link) {
         Ok(file) => {
-            start(program, &file.path, user);
+            start(program, &file.path);
             Some(file)
         }
         Err(failure) => {
@@ -70,16 +69,29 @@ pub(super) fn open(link: &str) -> Option<RedirectFile> {
 pub(super) fn ssh_command(port: u16) -> String {
     // The variable is "CLIENT_ADDRESS CLIENT_PORT SERVER_ADDRESS SERVER_PORT".
     let address = variable("SSH_CONNECTION").and_then(|text| text.split(' ').nth(2).map(str::to_owned));
-    let host = address.or_else(|| gethostname().ok()?.into_string().ok()).unwrap_or_else(|| "HOST".to_owned());
+    #[cfg(unix)]
+    let address = address.or_else(|| gethostname().ok()?.into_string().ok());
+    let host = address.unwrap_or_else(|| "HOST".to_owned());
     let user = variable("SUDO_USER").or_else(|| variable("USER")).map(|user| format!("{user}@"));
     format!("ssh -N -L {port}:127.0.0.1:{port} {}{host}", user.unwrap_or_default())
 }
 
-fn start(program: String, page: &Path, user: Option<User>) {
+fn default_opener() -> Option<&'static str> {
+    match env::consts::OS {
+        "macos" => Some("open"),
+        "windows" => Some("explorer"),
+        _ => variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).map(|_| "xdg-open"),
+    }
+}
+
+fn start(program: String, page: &Path) {
     let mut command = Command::new(&program);
+    command.arg(page).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     // In a process group of its own, the browser survives Ctrl-C.
-    command.arg(page).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-    if let Some(user) = user {
+    #[cfg(unix)]
+    command.process_group(0);
+    #[cfg(unix)]
+    if let Some(user) = sudo_user() {
         // A browser must not run as root. sudo has removed the variables that locate the user's desktop session.
         let runtime_directory = format!("/run/user/{}", user.uid);
         command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
@@ -87,9 +99,10 @@ fn start(program: String, page: &Path, user: Option<User>) {
         command.env("DBUS_SESSION_BUS_ADDRESS", format!("unix:path={runtime_directory}/bus"));
         command.env("XDG_RUNTIME_DIR", runtime_directory);
     }
-    shoal_world::task::spawn_bounded(async move {
+    crate::system::spawn_bounded(async move {
         let cause = match command.status().await {
-            Ok(status) if status.success() => return,
+            // Explorer exits with 1 even if it has opened the page.
+            Ok(status) if status.success() || program == "explorer" => return,
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
         };
@@ -98,11 +111,14 @@ fn start(program: String, page: &Path, user: Option<User>) {
 }
 
 /// A browser that is installed as a snap has a private `/tmp`, and cannot read hidden files of the home directory.
-fn redirect_directory(user: Option<&User>) -> PathBuf {
-    let home = user.map(|user| user.dir.clone()).or_else(|| variable("HOME").map(PathBuf::from));
+fn redirect_directory() -> PathBuf {
+    let home = variable("HOME").map(PathBuf::from);
+    #[cfg(unix)]
+    let home = sudo_user().map(|user| user.dir).or(home);
     home.filter(|home| home.join("snap").is_dir()).unwrap_or_else(env::temp_dir)
 }
 
+#[cfg(unix)]
 fn sudo_user() -> Option<User> {
     let uid = variable("SUDO_UID").filter(|_| Uid::effective().is_root())?;
     User::from_uid(Uid::from_raw(uid.parse().ok()?)).ok()?
@@ -122,7 +138,7 @@ mod tests {
     fn dashboard_link_is_passed_in_a_private_temporary_file() {
         let directory = tempfile::tempdir().unwrap();
         let link = "http://127.0.0.1:9780/ui/?namespace=shop#code=one.time";
-        let file = RedirectFile::create(directory.path(), link, None).unwrap();
+        let file = RedirectFile::create(directory.path(), link).unwrap();
         let path = file.path.clone();
         assert!(!path.to_string_lossy().contains("one.time"));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);

@@ -1,7 +1,6 @@
 //! The loopback server: handles log-in and log-out itself, and forwards pages, API requests and WebSockets to a node.
 
 use std::convert::Infallible;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kube::client::Body;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -25,11 +25,12 @@ use super::upstream::{ApiNode, ApiUpstream};
 use crate::client::resources::text;
 use crate::client::warnings;
 use crate::failure::Failure;
-use shoal_api::request::body::{self, Body};
-use shoal_world::task::spawn_bounded;
+use crate::system::spawn_bounded;
+use shoal_document::bounds::Limits;
 
 /// Maximum number of HTTP connections. Further clients wait. WebSockets need a session and do not count.
 const MAX_CONNECTIONS: usize = 256;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Response headers that concern the connection to the node, or the node's own origin.
 const DROPPED_HEADERS: [&str; 5] =
@@ -81,17 +82,15 @@ impl LoopbackProxy {
         let page_secret = route::page_secret(&head).unwrap_or_default();
         let session = route::cookie_values(&head.headers).iter().find_map(|value| self.logins.find(value, page_secret));
         let content = match (&route, &session) {
-            (ProxyRoute::LogIn, _) | (ProxyRoute::Api, Some(_)) => {
-                match body::read(incoming.map_err(io::Error::other).boxed_unsync()).await {
-                    Ok(content) => content,
-                    Err(status) => return Ok(error(StatusCode::BAD_REQUEST, &status.message)),
-                }
-            }
+            (ProxyRoute::LogIn, _) | (ProxyRoute::Api, Some(_)) => match read_body(incoming).await {
+                Ok(content) => content,
+                Err(message) => return Ok(error(StatusCode::BAD_REQUEST, &message)),
+            },
             _ => Bytes::new(),
         };
         match (&route, session) {
             (ProxyRoute::Home, _) => {
-                Ok(Response::builder().status(StatusCode::FOUND).header(LOCATION, "/ui/").body(body::empty())?)
+                Ok(Response::builder().status(StatusCode::FOUND).header(LOCATION, "/ui/").body(Body::empty())?)
             }
             (ProxyRoute::File(path), _) => {
                 let (response, _) = self.upstream.send(&upstream_request(&head, &route, path, content)?).await?;
@@ -182,15 +181,35 @@ fn upstream_request(head: &Parts, route: &ProxyRoute, path: &str, content: Bytes
     Ok(request)
 }
 
-fn downstream_response(mut response: Response<kube::client::Body>) -> Response<Body> {
+/// Discards the excess of a body that is too large, because a browser reads the response only after it has sent all.
+async fn read_body(mut body: Incoming) -> Result<Bytes, String> {
+    let limit = Limits::REQUEST.max_bytes;
+    let read = async {
+        let mut content = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|error| format!("failed to read the request body: {error}"))?;
+            if let Some(data) = frame.data_ref().filter(|_| content.len() <= limit) {
+                content.extend_from_slice(data);
+            }
+        }
+        if content.len() > limit {
+            Err(format!("Request entity too large: limit is {limit}"))
+        } else {
+            Ok(content.into())
+        }
+    };
+    tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(|_| "timed out reading the request body")?
+}
+
+fn downstream_response(mut response: Response<Body>) -> Response<Body> {
     for name in DROPPED_HEADERS {
         response.headers_mut().remove(name);
     }
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return response.map(|_| body::empty());
+        return response.map(|_| Body::empty());
     }
     response.headers_mut().remove(CONNECTION);
-    response.map(|content| content.map_err(io::Error::other).boxed_unsync())
+    response
 }
 
 /// The cookie cannot be `Secure`: not every browser accepts that attribute over HTTP on loopback.
@@ -216,7 +235,7 @@ fn error(status: StatusCode, message: &str) -> Response<Body> {
 }
 
 fn json_response(status: StatusCode, content: &Value) -> Response<Body> {
-    let mut response = Response::new(body::full(content.to_string()));
+    let mut response = Response::new(Body::from(content.to_string().into_bytes()));
     *response.status_mut() = status;
     for (name, value) in
         [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store"), (X_CONTENT_TYPE_OPTIONS, "nosniff")]

@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::Value;
 
-use crate::arguments::access::RevokeSessionFlags;
+use crate::arguments::dashboard::RevokeSessionFlags;
 use crate::arguments::{ClientFlags, JsonOutputFlag};
 use crate::client::resources::{items, text};
 use crate::client::{self, JSON, Session, escape};

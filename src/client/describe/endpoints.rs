@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use shoal_kube::json::{at, list, text};
+use shoal_document::pointer::{at, list, text};
 
 /// Further endpoints are only counted.
 const MAX_SHOWN: usize = 8;

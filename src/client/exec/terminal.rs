@@ -1,17 +1,15 @@
 //! The terminal in front of a person: raw mode and size.
 
-use std::io::{IsTerminal, stdin};
+use std::io::stdin;
 use std::mem::MaybeUninit;
 
+use futures::SinkExt as _;
+use kube::api::TerminalSize;
 use nix::libc;
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failure::Failure;
-
-/// Whether standard input is a terminal.
-pub fn is_one() -> bool {
-    stdin().is_terminal()
-}
 
 /// Raw mode; the terminal is as before when this is dropped.
 pub struct RawMode(Termios);
@@ -36,8 +34,21 @@ impl Drop for RawMode {
     }
 }
 
+/// Sends the size now and at each change.
+pub async fn resize(sizes: Option<impl futures::Sink<TerminalSize> + Unpin>) {
+    let (Some(mut sizes), Ok(mut changes)) = (sizes, signal(SignalKind::window_change())) else {
+        return std::future::pending().await;
+    };
+    loop {
+        if let Some((width, height)) = size() {
+            let _ = sizes.send(TerminalSize { width, height }).await;
+        }
+        changes.recv().await;
+    }
+}
+
 /// Columns and rows.
-pub fn size() -> Option<(u16, u16)> {
+fn size() -> Option<(u16, u16)> {
     let mut size = MaybeUninit::<libc::winsize>::zeroed();
     // SAFETY: the call fills a `winsize`, which this is; all its values are valid numbers.
     let answer = unsafe { libc::ioctl(libc::STDIN_FILENO, libc::TIOCGWINSZ, size.as_mut_ptr()) };

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use shoal_kube::jsonpath::JsonPath;
+use shoal_document::jsonpath::JsonPath;
 
 /// A parsed template.
 pub struct Template(Vec<Piece>);

@@ -6,8 +6,8 @@ use crate::client::resources::{items, text};
 use crate::client::{Session, escape};
 use crate::failure::Failure;
 use crate::get::table::ObjectTable;
-use shoal_kube::print::human_duration;
 use shoal_model::Timestamp;
+use shoal_model::age::human_duration;
 
 /// Maximum number of unreachable nodes that a warning names.
 const MAX_NAMED_NODES: usize = 5;

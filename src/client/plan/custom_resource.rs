@@ -7,24 +7,31 @@ use serde_json::Value;
 use crate::client::manifest::Manifest;
 use crate::client::resources::Resource;
 use crate::client::{Session, escape, warnings};
+use crate::explain::Planners;
 use crate::failure::Failure;
-use shoal_kube::json::{at, list, text};
-use shoal_kube::structural::{RUNTIME_BUDGET, RuleWrite, Schema};
+use shoal_document::pointer::{at, list, text};
 
-pub async fn preview(session: &Session, definition: &Manifest, manifest: &Manifest) -> Result<(), Failure> {
+pub async fn preview(
+    session: &Session,
+    definition: &Manifest,
+    manifest: &Manifest,
+    planners: &dyn Planners,
+) -> Result<(), Failure> {
     let resource = defined_resource(&definition.object, &manifest.object);
     let name = text(&manifest.object, "/metadata/name");
     if name.is_empty() {
         return Err(Failure::new("metadata.name is missing; apply requires a name"));
     }
-    for path in validate(&definition.object, &resource.version, manifest.object.clone())? {
+    let unknown = planners.validate(&definition.object, &resource.version, &manifest.object)?;
+    let check = if unknown.is_some() { "validated" } else { "only the full binary can validate it" };
+    for path in unknown.unwrap_or_default() {
         warnings::print(&format!("{}: unknown field {path:?}", manifest.place));
     }
     let namespace = Some(text(&manifest.object, "/metadata/namespace")).filter(|namespace| !namespace.is_empty());
     let exists = exists(session, &resource, namespace.unwrap_or(&session.namespace), name).await?;
     let outcome = if exists { "configured" } else { "created" };
     println!(
-        "{} would be {outcome} (validated against the definition at {})",
+        "{} would be {outcome} ({check} against the definition at {})",
         resource.qualified(name),
         definition.place
     );
@@ -44,31 +51,6 @@ fn defined_resource(definition: &Value, object: &Value) -> Resource {
         categories: Vec::new(),
         namespaced: text(definition, "/spec/scope") == "Namespaced",
     }
-}
-
-/// Validates an object against the schema of a version. Returns the paths of unknown fields.
-fn validate(definition: &Value, version: &str, mut object: Value) -> Result<Vec<String>, Failure> {
-    let entry = list(definition, "/spec/versions").iter().find(|entry| text(entry, "/name") == version);
-    let entry = entry.unwrap_or(&Value::Null);
-    let schema = Schema::compile(at(entry, "/schema/openAPIV3Schema"), "openAPIV3Schema");
-    let schema =
-        schema.map_err(|_| Failure::new(format!("the definition has no valid schema for version {version}")))?;
-    if let Some(fields) = object.as_object_mut().filter(|_| !at(entry, "/subresources/status").is_null()) {
-        fields.remove("status");
-    }
-    let unknown = schema.prune(&mut object);
-    schema.apply_defaults(&mut object);
-    let mut violations = schema.validate(&object);
-    if violations.is_empty() {
-        let write = RuleWrite { old: None, new: &object, is_subresource: false };
-        violations = schema.evaluate_rules(write, RUNTIME_BUDGET).violations;
-    }
-    if violations.is_empty() {
-        return Ok(unknown);
-    }
-    let causes: Vec<_> =
-        violations.iter().map(|violation| format!("{}: {}", violation.path, violation.message)).collect();
-    Err(Failure::new(format!("{} is invalid: {}", text(&object, "/kind"), causes.join(", "))))
 }
 
 /// Whether the object exists in any version that the stored definition serves.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use shoal_kube::json::text;
-use shoal_kube::managed::LAST_APPLIED;
+use shoal_document::pointer::text;
 use shoal_model::CollectTree as _;
+use shoal_model::well_known::LAST_APPLIED;
 
 /// Maximum number of fields that are listed for one object.
 const MAX_FIELDS: usize = 50;

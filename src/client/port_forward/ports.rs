@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::failure::Failure;
-use shoal_kube::json::{at, list, number, text};
+use shoal_document::pointer::{at, list, number, text};
 
 /// Returns the local port (0 for any) and the pod's port. With a `service`, REMOTE is one of its ports.
 pub fn resolve(argument: &str, service: Option<&Value>, pod: &Value) -> Result<(u16, u16), Failure> {

@@ -15,6 +15,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::selector::LabelSelector;
+pub use shoal_model::well_known::SLEEP_AFTER;
 use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Timestamp};
 use shoal_plan::cluster::worker_scope::gateway::{GRPC_ROUTES, HTTP_ROUTES, TCP_ROUTES, TLS_ROUTES, UDP_ROUTES};
 pub use shoal_plan::net::hold::ASLEEP_ANNOTATION as ASLEEP;
@@ -23,8 +24,6 @@ use shoal_plan::net::services::Services;
 use shoal_plan::net::{Protocol, ingress};
 use shoal_plan::{Snapshot, backend, select};
 
-/// The user's annotation: the idle time after which the workload sleeps.
-pub const SLEEP_AFTER: &str = "shoal.dev/sleep-after";
 pub const AUTOSCALERS: ResourceId = ResourceId::new("autoscaling", "horizontalpodautoscalers");
 pub const ROUTES: &[ResourceId] = &[HTTP_ROUTES, GRPC_ROUTES, TLS_ROUTES, TCP_ROUTES, UDP_ROUTES];
 

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::age::age;
 use super::column::Shown;
 pub(crate) use crate::json::{is_true, list, number, text};
+use shoal_model::age::age;
 use shoal_model::selector::{LabelSelector, Operator};
 
 pub(crate) const NONE: &str = "<none>";

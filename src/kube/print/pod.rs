@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::age::age;
 use super::column::{AGE, Column, NAME, Shown};
 use super::peek::{NONE, is_true, list, number, text, text_or};
 use shoal_model::CollectTree as _;
+use shoal_model::age::age;
 
 pub(crate) const COLUMNS: &[Column] = &[
     NAME,

@@ -14,13 +14,11 @@ use super::policies::{self, PolicyScope, PolicyTable};
 use crate::{Snapshot, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+pub use shoal_model::well_known::ASLEEP_ANNOTATION;
+pub use shoal_model::well_known::HOLD_ANNOTATION;
 use shoal_model::{Cidr, ObjectKey};
 pub use shoal_node::net::hold::{CLOSED_FOR, HOLD_TIMEOUT, HeldPort, MAX_HELD, MAX_HELD_PER_SERVICE, ServiceHold};
 
-/// The annotation of a Service that has a [`ServiceHold`] as JSON.
-pub const HOLD_ANNOTATION: &str = "shoal.dev/hold";
-/// The planner's annotation on a sleeping workload: the replicas to wake up with.
-pub const ASLEEP_ANNOTATION: &str = "shoal.dev/asleep";
 /// The planner's annotation on a workload whose pods are being stopped.
 pub const SLEEP_DEADLINE: &str = "shoal.dev/sleep-deadline";
 /// The longest gap between two observations that misses no connection: conntrack forgets a reset one after 10 s.

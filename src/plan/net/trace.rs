@@ -21,6 +21,7 @@ use crate::pod::etc;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
+pub use shoal_model::explain::missing_pod_line;
 
 /// What is sent.
 #[derive(Debug, Clone, Copy)]
@@ -83,11 +84,6 @@ pub fn trace_visible(
         writer.remark(format!("warning: only the first {checked} endpoints were checked"));
     }
     [writer.lines, writer.remarks].concat()
-}
-
-/// The only line of a trace that has no source. Clients compare it, also with the lines of older servers.
-pub fn missing_pod_line(name: &str) -> String {
-    format!("pod {name} does not exist or is not scheduled to a node")
 }
 
 impl TraceWriter<'_> {

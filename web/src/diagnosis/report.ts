@@ -1,4 +1,4 @@
-// The server's diagnosis, as defined in src/diagnosis/wire.rs. The dashboard displays it and finds no causes itself.
+// The server's diagnosis, as defined in src/model/diagnosis.rs. The dashboard displays it and finds no causes itself.
 import { links } from "../links";
 import type { Health } from "../ui/health";
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use http::{Method, Response};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -27,6 +26,7 @@ use shoal_kube::json::text;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
+pub use shoal_model::explain::{PlanRequest, TraceRequest, WhyRequest};
 use shoal_model::{ObjectKey, ResourceId, Scope};
 use shoal_plan::Snapshot;
 use shoal_plan::explain::{ForecastRequest, Planner};
@@ -51,43 +51,6 @@ const PREVIEW_BUDGET: usize = 8 << 20;
 const PREVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request may use the authorization webhook to find the names that it may show. Other requests wait for it.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The body of a `why` request.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct WhyRequest {
-    /// The pod's namespace.
-    pub namespace: String,
-    /// The pod's name.
-    pub pod: String,
-}
-
-/// The body of a `trace` request.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TraceRequest {
-    /// The sending pod's namespace.
-    pub namespace: String,
-    /// The sending pod's name.
-    pub pod: String,
-    /// The destination name or address.
-    pub to: String,
-    /// The destination port.
-    pub port: u16,
-    /// `TCP`, `UDP` or `SCTP`.
-    pub protocol: String,
-    /// The cluster's DNS domain. If it is empty, the server uses its own setting.
-    #[serde(default)]
-    pub domain: String,
-}
-
-/// The body of a `plan` request.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PlanRequest {
-    /// The changed objects, as a dry run returned them.
-    pub objects: Vec<Value>,
-}
 
 /// Answers requests on behalf of one caller.
 pub(super) struct Explainer {

@@ -10,7 +10,7 @@ use shoal_plan::history::{self, SeriesKind};
 
 pub const GROUP: &str = "history.shoal.dev";
 pub const VERSION: &str = "v1";
-pub const API_VERSION: &str = "history.shoal.dev/v1";
+pub const API_VERSION: &str = shoal_model::well_known::HISTORY_API_VERSION;
 pub const DISCOVERY: ComputedGroup = ComputedGroup { name: GROUP, versions: &[VERSION], resources: discovered };
 
 pub struct HistoryResource {

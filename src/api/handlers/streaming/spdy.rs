@@ -2,9 +2,6 @@
 //!
 //! There is neither push nor flow control: a stream whose data nobody reads holds up the others, until it is given up.
 
-pub mod client;
-mod frame;
-mod headers;
 mod output;
 
 #[cfg(test)]
@@ -23,6 +20,7 @@ use self::frame::FrameHead;
 use self::headers::{HeaderDecoder, Headers};
 pub use self::output::Output;
 use self::output::{Outgoing, write};
+use shoal_spdy::{frame, headers};
 
 /// Streams of one connection at a time; more are refused.
 const MAX_STREAMS: usize = 256;

@@ -256,7 +256,7 @@ impl BoundPolicy {
                 _ => mutation.results.into_iter().find_map(Result::err),
             };
             return error.and_then(|message| self.failure(message)).or_else(|| {
-                let changes = crate::plan::diff::changed_fields(inputs.object, &mutation.object?);
+                let changes = shoal_client::plan::diff::changed_fields(inputs.object, &mutation.object?);
                 Some(WriteOutcome { result: "mutated", message: changes.join("; ") })
             });
         }

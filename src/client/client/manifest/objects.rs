@@ -1,9 +1,9 @@
-//! Adapts [`shoal_kube::manifest`], which the node uses too, to the types of the command line.
+//! Adapts [`shoal_document::manifest`], which the node uses too, to the types of the command line.
 
 use super::Manifest;
 use crate::failure::Failure;
-use shoal_kube::manifest;
-pub(super) use shoal_kube::manifest::kustomize_advice;
+use shoal_document::manifest;
+pub(super) use shoal_document::manifest::kustomize_advice;
 
 /// The objects of a file, and warnings about its content.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::objects::ParsedFile;
 use super::source::{DownloadLimits, download, expand};
 use super::with_definitions;
-use shoal_kube::json::text;
+use shoal_document::pointer::text;
 
 const POD: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\n";
 const JSON_POD: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"}}"#;

@@ -208,7 +208,7 @@ async fn port_forward_client_receives_the_response_after_a_half_close() {
         user.shutdown().await.unwrap();
         user.read_to_end(&mut response).await.unwrap();
     };
-    let (_, forwarded, ()) = tokio::join!(server, super::client::forward_port(near, local, 80), exchange);
+    let (_, forwarded, ()) = tokio::join!(server, shoal_spdy::client::forward_port(near, local, 80), exchange);
     forwarded.unwrap();
     assert_eq!(response, request);
 }
