@@ -29,6 +29,7 @@ mod pressure;
 mod probing;
 mod provisioner;
 mod puller;
+pub mod pushed;
 mod roster;
 mod runtime_restart;
 pub mod sampler;

@@ -36,6 +36,14 @@ const STARTING_RESULTS: [&str; 8] = [
 const IMAGE_ADVICE: &[Advice] = &[
     ("invalidimagename", "InvalidImageName", "Write the image as registry/name:tag, with the name in lower case."),
     ("errimageneverpull", "ImageNotPresent", "Import the image with `shoal image import`, or change imagePullPolicy."),
+    (
+        "is not shared with",
+        "ImageNotPushed",
+        "Push the image, and share it with this namespace by `shoal image share`.",
+    ),
+    ("has not been pushed", "ImageNotPushed", "Push the image with `shoal image push`, or correct its name and tag."),
+    ("is for the architecture", "WrongArchitecture", "Add a nodeSelector for the label kubernetes.io/arch."),
+    ("was imported on this node", "ImagePullFailed", "The node has the image, but the policy Always needs a registry."),
     ("unauthorized|denied|forbidden", "ImagePullFailed", "Check the image's name, and the pod's imagePullSecrets."),
     ("", "ImagePullFailed", "Check the image's name and tag, and that the node can reach the registry."),
 ];
@@ -164,7 +172,11 @@ impl Container<'_> {
                 fault.evidence.push(format!("The Secret {name} in imagePullSecrets does not exist."));
             }
         }
-        if !fault.is_final && text(self.spec, "/imagePullPolicy") == "Always" {
+        let is_pushed = text(self.spec, "/image").strip_prefix("shoal.local/").is_some_and(|path| path.contains('/'));
+        if is_pushed && reason == "ImagePullFailed" {
+            "Check that a node in `shoal image list --pushed` is up, or push the image again."
+                .clone_into(&mut fault.cure);
+        } else if !is_pushed && !fault.is_final && text(self.spec, "/imagePullPolicy") == "Always" {
             fault.cure.push_str(" For an imported image, set imagePullPolicy to IfNotPresent.");
         }
         fault

@@ -84,6 +84,7 @@ fn pod_that_cannot_start_names_the_cause() {
     for (state, message, reason) in [
         ("ImagePullBackOff", "manifest unknown", "ImagePullFailed"),
         ("ErrImageNeverPull", "", "ImageNotPresent"),
+        ("ErrImagePull", "shoal.local/shop/app:1 has not been pushed", "ImageNotPushed"),
         ("CreateContainerConfigError", "secret \"x\" not found", "SecretNotFound"),
         ("CreateContainerConfigError", "couldn't find key k in ConfigMap default/x", "KeyNotFound"),
         ("CreateContainerError", "exec format error", "WrongArchitecture"),

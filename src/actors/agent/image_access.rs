@@ -38,6 +38,11 @@ impl ImageAccess {
         self.known.lock().get(image).is_none_or(|access| access.anyone || access.keys.contains(key))
     }
 
+    /// Whether the image was pulled or imported.
+    pub fn has_record(&self, image: &str) -> bool {
+        self.known.lock().contains_key(image)
+    }
+
     /// The image was given for these credentials. Forgets images that are not among `here`.
     pub fn note(&self, image: &str, key: &str, here: &BTreeSet<String>) {
         let mut known = self.known.lock();

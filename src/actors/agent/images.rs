@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use super::parts::NodeSettings;
 use super::puller::ImagePuller;
+use super::pushed;
 use crate::executor::Executor;
 use index::ImportIndex;
 use shoal_model::CollectTree as _;
@@ -69,9 +70,9 @@ pub struct PruneReport {
 }
 
 impl ImageImports {
-    /// Whether a registry delivered the image and no archive did, so that it can be pulled again.
+    /// Whether a registry or a push delivered the image and no archive did, so that it can be pulled again.
     pub(super) fn is_replaceable(&self, image: &Image) -> bool {
-        !image.digests.is_empty() && !self.index.lock().imported.contains(&image.id)
+        (!image.digests.is_empty() || pushed::is_only_pushed(image)) && !self.index.lock().imported.contains(&image.id)
     }
 
     /// Changes the index and saves it. After a failed write it still applies until the node restarts.
@@ -91,6 +92,11 @@ impl NodeImages {
     /// The images of the node whose agent has these services.
     pub fn new(services: ImageServices) -> Self {
         Self(services)
+    }
+
+    /// Enables pushed images. A node calls it once, before its agent starts.
+    pub fn use_pushed(&self, source: Arc<dyn pushed::PushedSource>) {
+        self.0.puller.use_pushed(source);
     }
 
     /// Imports an archive and exempts its images from garbage collection.
@@ -114,7 +120,10 @@ impl NodeImages {
         let parts = &self.0;
         let mut report = PruneReport::default();
         for image in parts.runtime.images().await? {
-            let is_built_in = image.references.iter().any(|name| name.starts_with(BUILT_IN));
+            let is_built_in = image
+                .references
+                .iter()
+                .any(|name| name.starts_with(BUILT_IN) && pushed::digest_reference(name).is_none());
             let is_pinned = is_built_in || parts.images.index.lock().is_in_folder(&image.id);
             // Checked for each image: pods arrive while earlier images are being removed.
             if is_pinned || used_images(parts).await?.contains(&image.id) {

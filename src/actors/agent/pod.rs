@@ -12,6 +12,7 @@ mod images;
 pub mod message;
 mod perform;
 mod pod_level;
+mod pushed_image;
 mod repeat;
 mod report;
 mod state;

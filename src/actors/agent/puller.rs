@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -11,8 +11,10 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::image_access::ImageAccess;
+use super::pushed::{self, PushedSource};
 use super::slots::Slots;
 use shoal_model::{CollectTree as _, SharedSort as _};
+use shoal_procedure::image_catalog::{PushedReference, ResolvedImage};
 use shoal_runtime::images::Digest;
 use shoal_runtime::{ContainerRuntime, Error, Image, PullAuth};
 
@@ -29,6 +31,7 @@ type Shared = Arc<OnceCell<Result<Image, Error>>>;
 pub struct ImagePuller {
     runtime: Arc<dyn ContainerRuntime>,
     builtin: Option<(String, MakeBuiltin)>,
+    pushed: OnceLock<Arc<dyn PushedSource>>,
     slots: Slots,
     // One entry for each pull that somebody waits for: bounded by the containers of the node.
     running: Mutex<BTreeMap<(String, String), Shared>>,
@@ -52,6 +55,7 @@ impl ImagePuller {
         Arc::new(Self {
             runtime,
             builtin,
+            pushed: OnceLock::new(),
             slots,
             running: Mutex::default(),
             access,
@@ -62,7 +66,39 @@ impl ImagePuller {
 
     /// Whether a pod with these credentials may use an image that is here, without asking the registry that it came from.
     pub fn may_use(&self, image: &Image, auths: &[PullAuth]) -> bool {
-        self.access.allows(&image.id, &fingerprint(auths))
+        // A pushed image is available only through its reference, which is authorized at each start.
+        let is_private = pushed::is_only_pushed(image) && !self.access.has_record(&image.id);
+        !is_private && self.access.allows(&image.id, &fingerprint(auths))
+    }
+
+    /// Sets the source of pushed images.
+    pub fn use_pushed(&self, source: Arc<dyn PushedSource>) {
+        self.pushed.get_or_init(|| source);
+    }
+
+    /// `None` in the simulator.
+    pub fn pushed(&self) -> Option<&dyn PushedSource> {
+        Some(self.pushed.get()?.as_ref())
+    }
+
+    /// Whether `reference` names a pushed image. If so, tries to install it ahead of the pod that will need it.
+    pub async fn prefetch_pushed(&self, reference: &str) -> Result<bool, Error> {
+        let (Some(source), Some(parsed)) = (self.pushed(), PushedReference::parse(reference)) else { return Ok(false) };
+        let Some(resolved) = source.look_up(parsed.namespace, reference).await? else { return Ok(false) };
+        if self.runtime.image(&pushed::runtime_name(&resolved)).await?.is_none()
+            && let Err(error) = self.install_pushed(source, &resolved).await
+        {
+            // A worker gets the blobs only once the pod is bound to it.
+            tracing::debug!(%error, reference, "failed to prefetch a pushed image");
+        }
+        Ok(true)
+    }
+
+    /// Installs a pushed image in the runtime, or joins its running installation.
+    pub async fn install_pushed(&self, source: &dyn PushedSource, resolved: &ResolvedImage) -> Result<Image, Error> {
+        // The UID is no fingerprint of credentials, so a pull of the same name cannot join.
+        let key = (pushed::runtime_name(resolved), resolved.owner.uid.clone());
+        self.join(key, Box::pin(self.slots.run(pushed::install(source, &*self.runtime, resolved)))).await
     }
 
     /// Lets every pod use imported images, even if a pod also pulls them with credentials.
@@ -113,8 +149,13 @@ impl ImagePuller {
             Some(name) => (name.clone(), String::new()),
             None => (reference.to_owned(), fingerprint(auths)),
         };
+        self.join(key, Box::pin(self.fetch_and_note(reference, auths, builtin.is_some()))).await
+    }
+
+    /// Runs `work`, unless work with the same key is running already.
+    async fn join(&self, key: (String, String), work: BoxFuture<'_, Result<Image, Error>>) -> Result<Image, Error> {
         let shared = Arc::clone(self.running.lock().entry(key.clone()).or_default());
-        let result = shared.get_or_init(|| self.fetch_and_note(reference, auths, builtin.is_some())).await.clone();
+        let result = shared.get_or_init(|| work).await.clone();
         let mut running = self.running.lock();
         if running.get(&key).is_some_and(|known| Arc::ptr_eq(known, &shared)) {
             running.remove(&key);

@@ -13,6 +13,7 @@ mod outages;
 mod pages;
 mod pod_level;
 mod pressure;
+mod pushed;
 mod resize;
 mod restart_rules;
 mod restore;

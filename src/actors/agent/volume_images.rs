@@ -1,12 +1,14 @@
 //! Records which image each image volume has, in a file of the pod's directory.
 //!
 //! The record outlives the node process. A pod therefore keeps its image if the tag moves or the registry is down, and
-//! garbage collection spares an image that has lost its tag.
+//! garbage collection spares an image that has lost its tag. The pushed image that a pod used last is recorded likewise.
 
 use k8s_openapi::api::core::v1::Pod;
 
-use shoal_plan::pod::image_volumes;
+use shoal_plan::pod::{containers, image_volumes};
+use shoal_procedure::image_catalog::PushedReference;
 use shoal_runtime::Error;
+use shoal_runtime::images::Digest;
 use shoal_runtime::volume::{PayloadFile, Volumes};
 
 /// Longer than any image ID.
@@ -30,7 +32,8 @@ pub async fn unpin(volumes: &dyn Volumes, pod_uid: &str, volume: &str) -> Result
     volumes.remove_file(pod_uid, &file_name(volume)).await
 }
 
-/// The images that the volumes of `pod` need: the recorded ID of each, or else its reference.
+/// The images that the volumes of `pod` need: the recorded ID of each, or else its reference. Also the IDs of its
+/// containers' pushed images, which the runtime does not know by their references.
 pub async fn needed(volumes: &dyn Volumes, pod: &Pod) -> Result<Vec<String>, Error> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let sources: Vec<_> = image_volumes::sources(pod).collect();
@@ -38,7 +41,20 @@ pub async fn needed(volumes: &dyn Volumes, pod: &Pod) -> Result<Vec<String>, Err
     for (volume, source) in sources {
         images.extend(pinned(volumes, uid, volume).await?.or_else(|| source.reference.clone()));
     }
+    for key in pushed_keys(pod) {
+        images.extend(pinned(volumes, uid, &key).await?);
+    }
     Ok(images)
+}
+
+/// Takes the place of a volume's name in the record of a pushed image. No volume has a dot in its name.
+pub fn pushed_key(reference: &str) -> String {
+    format!("{}.pushed", Digest::of(reference.as_bytes()).hex())
+}
+
+fn pushed_keys(pod: &Pod) -> Vec<String> {
+    let references = containers::slots(pod).filter_map(|slot| slot.container.image.as_deref());
+    references.filter(|reference| PushedReference::parse(reference).is_some()).map(pushed_key).collect()
 }
 
 fn file_name(volume: &str) -> String {

@@ -1,11 +1,27 @@
 //! When images are fetched, and what failures to do so are called.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::Container;
 
 use super::PullPolicy;
+use super::backoff::Backoff;
+use shoal_model::Timestamp;
 
-/// Registry host of images that every node carries; they are never fetched.
+/// Registry host of the built-in image and of pushed images.
 pub const BUILT_IN: &str = "shoal.local/";
+/// Follows the reference in the failure for a pushed image that is missing.
+pub const NOT_PUSHED: &str = "has not been pushed";
+/// The delay after that failure. It does not grow, because the next attempt itself waits for the push.
+const PUSH_RETRY: Duration = Duration::from_secs(4);
+
+/// Counts a failure, with this message, to get an image or to create a container.
+pub(super) fn back_off(backoff: &mut Backoff, message: &str, now: Timestamp) {
+    backoff.fail(now);
+    if message.contains(NOT_PUSHED) {
+        backoff.delay = PUSH_RETRY;
+    }
+}
 
 /// The pull policy of a container: its own, else by its image's tag.
 pub fn policy(container: &Container) -> PullPolicy {
@@ -35,7 +51,7 @@ pub fn event_reason(failure: &'static str) -> &'static str {
 }
 
 /// The message of the event `Pulled`. `pulled_in` is `None` if the image was on the node.
-pub fn pulled_message(image: &str, size_bytes: u64, pulled_in: Option<std::time::Duration>) -> String {
+pub fn pulled_message(image: &str, size_bytes: u64, pulled_in: Option<Duration>) -> String {
     let Some(ms) = pulled_in.map(|took| took.as_millis()) else {
         return format!("Container image {image:?} already present on machine and can be accessed by the pod");
     };

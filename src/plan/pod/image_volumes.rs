@@ -76,7 +76,7 @@ impl Observed {
                     PULL_ERROR => image::pull_failed_message(reference, &message),
                     _ => message.clone(),
                 };
-                image.backoff.fail(now);
+                image::back_off(&mut image.backoff, &message, now);
                 image.failure = Some(PullFailure { reason, message });
                 vec![
                     PodEvent::about("", true, image::event_reason(reason), cause),

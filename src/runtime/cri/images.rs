@@ -94,6 +94,11 @@ impl CriImages {
     pub async fn pull(&self, reference: &str, auth: Option<&PullAuth>) -> Result<Image, Error> {
         let parsed = Reference::parse(reference)?;
         let name = parsed.to_string();
+        // That port may be serving the pushed image of another namespace.
+        if ["127.0.0.1", "localhost"].iter().any(|host| parsed.registry == format!("{host}:{}", self.import_port)) {
+            let reason = "the port is reserved by `cri.import_port`".to_owned();
+            return Err(Error::Pull { reference: reference.to_owned(), reason });
+        }
         let mut first_failure = None;
         for credentials in self.registries.credentials_for(&parsed, auth).await? {
             match self.request_pull(&name, credentials.map(auth_config), PULL_TIMEOUT).await {

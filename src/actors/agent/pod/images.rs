@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::context::PodContext;
+use super::pushed_image::PushedPull;
 use crate::agent::images::folder;
 use shoal_plan::pod::action::ImageVolumeStep;
 use shoal_plan::pod::{ActionFailure, ActionOutcome, PullPolicy};
+use shoal_procedure::image_catalog::PushedReference;
 use shoal_runtime::{Error, Image};
 
 pub async fn image_volume(site: &PodContext, volume: &str, step: &ImageVolumeStep) -> ActionOutcome {
@@ -20,6 +22,13 @@ pub async fn image_volume(site: &PodContext, volume: &str, step: &ImageVolumeSte
 }
 
 pub async fn ensure_image(site: &PodContext, container: &str, image: &str, policy: PullPolicy) -> ActionOutcome {
+    if let (Some(source), Some(parsed)) = (site.parts.puller.pushed(), PushedReference::parse(image)) {
+        let pull = PushedPull { site, source, container, reference: image, parsed };
+        return match Box::pin(pull.run()).await {
+            Ok((found, pulled_in)) => image_outcome(found, pulled_in),
+            Err(error) => image_failure(image, &error),
+        };
+    }
     let auths = crate::agent::credentials::of_pod(site, image);
     if policy != PullPolicy::Always {
         let found = match site.parts.runtime.image(image).await {
@@ -46,8 +55,17 @@ pub async fn ensure_image(site: &PodContext, container: &str, image: &str, polic
     };
     match pulled {
         Ok(found) => image_outcome(found, Some(began.elapsed())),
+        Err(error) if policy == PullPolicy::Always && is_imported(site, image).await => {
+            let hint = "the image was imported on this node; set imagePullPolicy to IfNotPresent to use it";
+            image_failure(image, &Error::System(format!("{error} ({hint})")))
+        }
         Err(error) => image_failure(image, &error),
     }
+}
+
+async fn is_imported(site: &PodContext, reference: &str) -> bool {
+    let Ok(Some(image)) = site.parts.runtime.image(reference).await else { return false };
+    !site.parts.imports.images.is_replaceable(&image) && site.parts.puller.may_use(&image, &[])
 }
 
 fn never_pulled(image: &str, is_here: bool) -> ActionOutcome {

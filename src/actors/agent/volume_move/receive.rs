@@ -185,6 +185,11 @@ impl Receiver {
                 puller.note_use(&image.id);
                 continue;
             }
+            let is_pushed = timeout(PULL_TIMEOUT, puller.prefetch_pushed(name)).await;
+            let is_pushed = is_pushed.unwrap_or_else(|_| Err(Error::System("timed out".to_owned())));
+            if is_pushed.map_err(|error| format!("failed to pull image {name}: {error}"))? {
+                continue;
+            }
             let hint = "pull or import it there first, for example with `shoal image import --all-nodes`";
             if *need == ImageNeed::Present {
                 return Err(format!("image {name} is missing, and its pull policy is Never; {hint}"));

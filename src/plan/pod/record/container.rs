@@ -52,7 +52,7 @@ impl ContainerView {
     }
 
     pub(super) fn failed(&mut self, container: &str, failure: ActionFailure, now: Timestamp) -> Vec<PodEvent> {
-        self.image_backoff.fail(now);
+        image::back_off(&mut self.image_backoff, &failure.message, now);
         let mut events = vec![PodEvent::about(container, true, "Failed", failure.message.clone())];
         if image::is_pull_failure(failure.reason) {
             if let Some(event) = events.first_mut() {

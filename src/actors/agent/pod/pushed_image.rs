@@ -1,0 +1,150 @@
+//! Chooses the image for a reference of the form `shoal.local/NAMESPACE/NAME`, whatever the pull policy is.
+//!
+//! In order of preference: the image that the reference names now, the one that the pod used last, an imported one.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::context::PodContext;
+use super::report;
+use crate::agent::images::folder;
+use crate::agent::pushed::{self, PushedSource};
+use crate::agent::volume_images;
+use shoal_plan::pod::action::PodEvent;
+use shoal_plan::pod::image::NOT_PUSHED;
+use shoal_procedure::image_catalog::{PREFIX, PushedReference};
+use shoal_runtime::images::reference::normalize;
+use shoal_runtime::{Error, Image};
+
+/// How often a waiting pod looks for its image.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// How long it does so before it reports the failure again.
+const REPORT_INTERVAL: Duration = Duration::from_mins(5);
+
+/// An image, and the duration of its download if there was one.
+type Obtained = (Image, Option<Duration>);
+
+/// The request of a container or an image volume for its image.
+pub struct PushedPull<'a> {
+    pub site: &'a PodContext,
+    pub source: &'a dyn PushedSource,
+    /// Empty for an image volume.
+    pub container: &'a str,
+    pub reference: &'a str,
+    pub parsed: PushedReference<'a>,
+}
+
+impl PushedPull<'_> {
+    /// Fails at once if the image is missing, unless the pod's status already shows that: then it waits for the push.
+    pub async fn run(&self) -> Result<Obtained, Error> {
+        normalize(self.reference)?;
+        let missing = format!("{} {NOT_PUSHED}", self.reference);
+        let began = Instant::now();
+        loop {
+            if let Some(obtained) = self.choose().await? {
+                return Ok(obtained);
+            }
+            if !self.status_shows(&missing) || began.elapsed() >= REPORT_INTERVAL {
+                return Err(Error::System(format!("{missing}{}", self.remedy())));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn choose(&self) -> Result<Option<Obtained>, Error> {
+        // A user must not replace the imported image of other namespaces' pods by sharing one of the same name.
+        if self.parsed.namespace != self.namespace()
+            && let Some(image) = self.imported().await?
+        {
+            return Ok(Some((image, None)));
+        }
+        let current = self.current().await;
+        let cause = match &current {
+            Ok(Some(_)) => return current,
+            Ok(None) => "it was removed, or is no longer shared".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        if let Some(image) = self.previous().await? {
+            let message = format!("Using the pod's cached copy of image {:?}: {cause}", self.reference);
+            report::tell(self.site, vec![PodEvent::about(self.container, true, "UsingCachedImage", message)]).await;
+            return Ok(Some((image, None)));
+        }
+        self.imported().await?.map_or(current, |image| Ok(Some((image, None))))
+    }
+
+    async fn current(&self) -> Result<Option<Obtained>, Error> {
+        let parts = &self.site.parts;
+        let Some(resolved) = self.source.look_up(self.namespace(), self.reference).await? else { return Ok(None) };
+        let built_for = &resolved.image.architecture;
+        if !self.container.is_empty() && *built_for != parts.node.machine.architecture {
+            return Err(Error::System(format!(
+                "the image is for the architecture {built_for}, and this node is {}; add the nodeSelector \
+                 `kubernetes.io/arch: {built_for}`",
+                parts.node.machine.architecture
+            )));
+        }
+        let name = pushed::runtime_name(&resolved);
+        let (image, pulled_in) = match parts.runtime.image(&name).await? {
+            Some(image) => (image, None),
+            None => {
+                report::pulling(self.site, self.container, self.reference).await;
+                let began = Instant::now();
+                (parts.puller.install_pushed(self.source, &resolved).await?, Some(began.elapsed()))
+            }
+        };
+        let key = volume_images::pushed_key(self.reference);
+        if let Err(error) = volume_images::pin(&*parts.volumes, self.site.uid(), &key, &image.id).await {
+            tracing::warn!(%error, image = self.reference, "failed to record the image of a pod");
+        }
+        Ok(Some((with_digest(image, &name), pulled_in)))
+    }
+
+    async fn previous(&self) -> Result<Option<Image>, Error> {
+        let parts = &self.site.parts;
+        let key = volume_images::pushed_key(self.reference);
+        let Some(id) = volume_images::pinned(&*parts.volumes, self.site.uid(), &key).await? else { return Ok(None) };
+        let repository = format!("{PREFIX}{}/{}:", self.parsed.namespace, self.parsed.name);
+        Ok(parts.runtime.image(&id).await?.map(|image| with_digest(image, &repository)))
+    }
+
+    async fn imported(&self) -> Result<Option<Image>, Error> {
+        let parts = &self.site.parts;
+        match parts.runtime.image(self.reference).await? {
+            Some(image) => Ok(parts.puller.may_use(&image, &[]).then_some(image)),
+            None => Ok(folder::wait_for(&parts.imports, self.reference).await),
+        }
+    }
+
+    /// The same for an absent and a private image, so that it reveals nothing about another namespace.
+    fn remedy(&self) -> String {
+        let PushedReference { namespace: owner, name, tag, .. } = self.parsed;
+        let push = format!("`shoal image push SOURCE {name}:{tag} -n {owner}`");
+        match self.namespace() {
+            own if own == owner => format!("; run {push}"),
+            own => format!(
+                ", or is not shared with the namespace {own}; run {push} or `shoal image share {name} --with {own} -n {owner}`"
+            ),
+        }
+    }
+
+    fn status_shows(&self, text: &str) -> bool {
+        let Some(status) = &self.site.pod.status else { return false };
+        let lists = [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses];
+        let containers = lists.into_iter().flatten().flatten();
+        let mut messages =
+            containers.filter_map(|container| container.state.as_ref()?.waiting.as_ref()?.message.as_ref());
+        messages.any(|message| message.contains(text))
+    }
+
+    fn namespace(&self) -> &str {
+        self.site.pod.metadata.namespace.as_deref().unwrap_or_default()
+    }
+}
+
+/// Makes `imageID` show the digest of the runtime name that starts with `prefix`. Other names may be of other namespaces.
+fn with_digest(mut image: Image, prefix: &str) -> Image {
+    let own = image.references.iter().filter(|name| name.starts_with(prefix));
+    image.digests = own.filter_map(|name| pushed::digest_reference(name)).collect();
+    image
+}
