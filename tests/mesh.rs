@@ -42,6 +42,8 @@ mod poison;
 mod policies;
 mod promotion;
 mod proxy_neighbours;
+#[cfg(test)]
+mod pushed_images;
 mod quorum;
 mod quorum_metrics;
 mod recover;

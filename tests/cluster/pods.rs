@@ -35,6 +35,8 @@ mod objects;
 mod outages;
 mod pressure;
 #[cfg(test)]
+mod pushed_images;
+#[cfg(test)]
 mod runtime_classes;
 mod security;
 #[cfg(test)]

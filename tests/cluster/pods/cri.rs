@@ -131,6 +131,7 @@ fn doctor_line(node: &Node) -> String {
 fn cri_node_runs_pods_and_adopts_them_beside_another_client() {
     let (mut daemon, settings) = cri::start();
     let mut node = start(&settings);
+    super::pushed_images::check(&node);
     let host_port = next_port();
     let line = "x".repeat(1_000);
     let talk = format!("yes {line} | busybox head -n {LOG_LINES}; read line; echo got $line");

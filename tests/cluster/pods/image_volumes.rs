@@ -1,4 +1,4 @@
-//! Image volumes from a private registry, on both runtimes.
+//! Image volumes from a private registry, and pushed images, on both runtimes.
 
 use shoal::runtime::images::Digest;
 
@@ -77,6 +77,7 @@ fn check(node: &mut Node) {
     node.kubectl(&["delete", "pods", "--all"]);
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     assert!(uids.split(' ').all(|uid| !mounts.contains(uid)), "{mounts}");
+    super::pushed_images::check(node);
 }
 
 fn push(node: &Node, registry: &Registry, layers: &[Vec<u8>]) {
