@@ -10,7 +10,6 @@ export STORAGE_DRIVER=vfs BUILDAH_ISOLATION=chroot
 docker() {
   case "$1 $2" in
     "build -t") buildah build --pull-never "${@:2}" ;;
-    "save -o") rm -f "$3" && buildah push --quiet "$4" "docker-archive:$3:$4" ;;
     *) echo "the test does not support: docker $*" >&2 && false ;;
   esac
 }
