@@ -20,6 +20,7 @@ pub mod liveness;
 pub mod network;
 pub mod node;
 pub mod passthrough;
+pub mod pushed_images;
 pub mod reach;
 pub mod refused;
 

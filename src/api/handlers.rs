@@ -20,6 +20,7 @@ pub(crate) mod offered;
 pub(crate) mod pod;
 pub(crate) mod portforward;
 pub(crate) mod proxy;
+pub mod pushed_images;
 pub(crate) mod read;
 pub(crate) mod resources;
 pub(crate) mod review;

@@ -48,6 +48,7 @@ use crate::handlers::health::Readiness;
 use crate::handlers::history;
 use crate::handlers::metrics_api;
 use crate::handlers::node_proxy;
+use crate::handlers::pushed_images::ImageRoutes;
 use crate::handlers::resources::ResourceHandlers;
 use crate::handlers::streams::OpenStreams;
 use crate::metrics::Metrics;
@@ -58,6 +59,7 @@ use crate::request::route::RequestTarget;
 use crate::webhook_transport::HttpsTransport;
 use shoal_kube::status::{Reason, Status};
 use shoal_plan::flow::Flows;
+use shoal_procedure::image_catalog;
 use shoal_registry::Registry;
 use shoal_registry::authz::Authorizer;
 use shoal_registry::slow_calls::on_slow;
@@ -112,6 +114,8 @@ pub struct Service {
     pub sessions: TaskTracker,
     /// Serves `/shoal/v1`, which returns 503 until this is set.
     pub cluster: OnceLock<Arc<dyn ClusterAdmin>>,
+    /// Serves pushed images, whose paths return 503 until this is set.
+    pub images: OnceLock<Arc<dyn ImageRoutes>>,
     /// Issues and verifies ServiceAccount tokens.
     pub tokens: Arc<ServiceAccountTokens>,
     /// Verifies OIDC tokens.
@@ -164,6 +168,7 @@ impl Service {
             stop: streams.stop.clone(),
             sessions: streams.sessions.clone(),
             cluster: OnceLock::new(),
+            images: OnceLock::new(),
             tokens: Arc::clone(&tokens),
             oidc: Arc::clone(&oidc),
             auth_webhooks: Arc::clone(&auth_webhooks),
@@ -326,6 +331,13 @@ impl Service {
         if metrics_api::GROUP.version_of(info).is_some() && !self.aggregator.is_replaced(metrics_api::GROUP.name)? {
             let served = metrics_api::serve(&self.registry, &self.usage, info.clone(), incoming);
             return on_slow(served, || context.release_seat()).await;
+        }
+        if let Some((namespace, rest)) = image_catalog::split_path(&info.path) {
+            let starting = || Status::new(Reason::ServiceUnavailable, "the node is still starting");
+            let images = self.images.get().ok_or_else(starting)?;
+            // A transfer can take minutes. It still counts against its user's requests.
+            context.held.seat = None;
+            return images.serve(namespace, rest, incoming).await;
         }
         let Some(resource) = &info.resource else {
             return on_slow(self.route_non_resource(incoming), || context.release_seat()).await;

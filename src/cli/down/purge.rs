@@ -45,6 +45,7 @@ const OWN_ENTRIES: &[&str] = &[
     "plugins_registry",
     "pod-resources",
     "pods",
+    "pushed-images",
     "rejoin",
     "reset",
     "resetting",

@@ -10,6 +10,7 @@ mod deleted_logs;
 mod devices;
 mod failure_policy;
 mod history;
+mod images;
 mod manifests;
 mod network;
 mod oidc;
@@ -60,6 +61,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(static_pods::SETTINGS)
         .chain(history::SETTINGS)
         .chain(undo::SETTINGS)
+        .chain(images::SETTINGS)
         .chain(upgrade::SETTINGS)
         .chain(dashboard::SETTINGS)
 }

@@ -189,6 +189,13 @@ pub fn for_this_machine(index: &[Descriptor]) -> Result<&Descriptor, Unusable> {
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry).ok_or(Unusable::Platform)
 }
 
+/// The platform that the configuration `bytes` names, if a machine of none of `architectures` can run it.
+pub fn foreign_platform(bytes: &[u8], architectures: &[&str]) -> Result<Option<String>, Unusable> {
+    let platform: Platform = document(bytes)?;
+    let is_foreign = platform.is_known() && architectures.iter().all(|machine| platform.rank(machine).is_none());
+    Ok(is_foreign.then(|| platform.name()))
+}
+
 /// This machine's architecture in the words of images.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {

@@ -62,6 +62,32 @@ impl TestApi {
 }
 
 #[tokio::test]
+async fn pushed_images_need_the_permissions_for_deployments_of_their_namespace() {
+    // This API has no node behind it, so an authorized request gets 503.
+    for (verbs, write_code) in [(json!(["get", "list"]), 403), (json!(["list", "update"]), 503)] {
+        let api = readers().await;
+        let rules = json!([{ "verbs": verbs, "apiGroups": ["apps"], "resources": ["deployments"] }]);
+        api.patch(&format!("{RBAC}/clusterroles/reader"), "merge-patch", json!({ "rules": rules })).await;
+        api.look();
+        for (method, path, code) in [
+            ("GET", "namespaces/default/images", 503),
+            ("POST", "namespaces/default/images", write_code),
+            ("DELETE", "namespaces/default/images?name=a", write_code),
+            ("PUT", "namespaces/default/images/sharing", write_code),
+            ("GET", "namespaces/default/images/blobs/sha256:0", write_code),
+            ("GET", "namespaces/kube-system/images", 403),
+            ("POST", "namespaces/kube-system/images/check", 403),
+            ("GET", "pushed-images", 403),
+        ] {
+            let path = format!("/shoal/v1/{path}");
+            assert_eq!(api.jane(method, &path, &Value::Null).await.code, code, "{method} {path}");
+            let node = api.as_user(Some(Identity::node("n1")), (method, &path), &[], &Value::Null).await;
+            assert_eq!(node.code, 403, "{method} {path}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_user_may_do_what_his_roles_say_where_they_are_bound() {
     let api = readers().await;
     assert_eq!(api.jane("GET", PODS, &Value::Null).await.code, 200);
