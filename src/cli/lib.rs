@@ -35,7 +35,7 @@ mod plan;
 mod preflight;
 mod ranges;
 mod recover;
-mod sandbox;
+pub mod sandbox;
 pub mod settings;
 mod sim;
 mod started;
@@ -55,7 +55,9 @@ use arguments::bench::BenchCommand;
 use arguments::chaos::ChaosFlags;
 use arguments::{Arguments, Command};
 use failure::Failure;
-pub use shoal_client::{apply, confirm, delete, diagnosis, failure, get, members, reader, terminal, token, version};
+pub use shoal_client::{
+    apply, confirm, delete, diagnosis, failure, get, logs, members, reader, terminal, token, version,
+};
 
 /// What carries out `shoal chaos`: it is made of this layer's parts.
 pub type RunChaos = fn(&ChaosFlags) -> Result<ExitCode, Failure>;

@@ -86,6 +86,8 @@ pub fn move_leading_flags(mut words: Vec<OsString>) -> Vec<OsString> {
         };
     }
     let end = words.iter().position(|word| word == "--").unwrap_or(words.len());
+    // `compose exec` takes the command of the container without `--`.
+    let end = if words.get(command_at).is_some_and(|word| word == "compose") { end.min(command_at + 1) } else { end };
     if let Some(arguments) = words.get_mut(1..end).filter(|_| command_at < end) {
         arguments.rotate_left(command_at - 1);
     }

@@ -23,7 +23,7 @@ pub mod failure;
 pub mod get;
 pub mod help;
 pub mod image;
-mod logs;
+pub mod logs;
 pub mod members;
 mod net;
 pub mod plan;

@@ -13,6 +13,7 @@ pub mod ip_family;
 pub mod json_text;
 pub mod key;
 pub mod message_pack;
+pub mod pointer;
 pub mod quantity;
 pub mod resource_name;
 pub mod selector;

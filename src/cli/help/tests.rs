@@ -34,6 +34,7 @@ fn connection_flags_may_precede_the_command() {
         ("shoal --context prod get pods", "shoal get pods --context prod"),
         ("shoal -n shop --context=prod net trace web db:80", "shoal net trace web db:80 -n shop --context=prod"),
         ("shoal -n shop exec web -- ls -n", "shoal exec web -n shop -- ls -n"),
+        ("shoal -n shop compose exec web ls -n", "shoal compose -n shop exec web ls -n"),
         ("shoal get pods -n shop", "shoal get pods -n shop"),
     ] {
         let moved = move_leading_flags(typed.split(' ').map(Into::into).collect());
