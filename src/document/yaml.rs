@@ -4,6 +4,7 @@
 //! JSON within a budget, and `scalar` resolves YAML 1.1 scalars. `typed` decodes the tree into a Rust type.
 
 mod convert;
+pub mod graph;
 mod guard;
 mod scalar;
 mod split;

@@ -47,6 +47,10 @@ fn parse_yaml11(chunk: DocumentText<'_>, has_markers: bool, options: TreeOptions
     loop {
         let event = parser.parse().map_err(|error| ParseError::Syntax(describe(&error, chunk)))?;
         let position = position_of(event.start_mark, chunk);
+        let collection_tag = match &event.data {
+            EventData::SequenceStart { tag, .. } | EventData::MappingStart { tag, .. } => tag.as_deref().map(Box::from),
+            _ => None,
+        };
         let (content, anchor) = match event.data {
             EventData::Scalar { anchor, tag, value, style, .. } => {
                 let is_plain = style == ScalarStyle::Plain;
@@ -66,7 +70,7 @@ fn parse_yaml11(chunk: DocumentText<'_>, has_markers: bool, options: TreeOptions
             EventData::StreamEnd => return Ok(tree),
             _ => continue,
         };
-        tree.push(TreeNode { content, position }, anchor).map_err(ParseError::Tree)?;
+        tree.push(TreeNode { content, position, collection_tag }, anchor).map_err(ParseError::Tree)?;
     }
 }
 
@@ -78,6 +82,12 @@ fn parse_yaml12(chunk: DocumentText<'_>, options: TreeOptions) -> Result<Tree, P
             event.map_err(|error| ParseError::Syntax(position_of(error.marker()).error(error.info())))?;
         let position = position_of(&span.start);
         let anchor = event.anchor_id().map(|id| id.to_string());
+        let collection_tag = match &event {
+            yaml12::Event::SequenceStart(.., Some(tag)) | yaml12::Event::MappingStart(.., Some(tag)) => {
+                Some(tag.to_string().into_boxed_str()).filter(|tag| tag.len() <= MAX_TAG_BYTES)
+            }
+            _ => None,
+        };
         let content = match event {
             yaml12::Event::Scalar(text, style, _, tag) => NodeContent::Scalar {
                 text: text.into_owned(),
@@ -96,7 +106,7 @@ fn parse_yaml12(chunk: DocumentText<'_>, options: TreeOptions) -> Result<Tree, P
             }
             _ => continue,
         };
-        tree.push(TreeNode { content, position }, anchor).map_err(ParseError::Tree)?;
+        tree.push(TreeNode { content, position, collection_tag }, anchor).map_err(ParseError::Tree)?;
     }
     Ok(tree)
 }

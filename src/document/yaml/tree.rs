@@ -22,6 +22,7 @@ pub(super) enum NodeContent {
 pub(super) struct TreeNode {
     pub content: NodeContent,
     pub position: Position,
+    pub collection_tag: Option<Box<str>>,
 }
 
 /// How a [`Tree`] is built.
