@@ -25,6 +25,8 @@ mod cluster {
     pub mod quick_build;
     #[cfg(test)]
     pub mod reserved_keys;
+    #[cfg(test)]
+    pub mod sandbox;
     pub mod scheduling;
     pub mod storage_migration;
     pub mod tutorial;

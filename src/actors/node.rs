@@ -244,7 +244,11 @@ fn is_ready(node: &k8s_openapi::api::core::v1::Node) -> bool {
 }
 
 fn registry(parts: &NodeParts, cache: &Arc<ObjectCache>) -> Arc<Registry> {
-    let rules = admission::standard(parts.services.clone(), parts.failure_policy, Arc::clone(cache));
+    let mut rules = admission::standard(parts.services.clone(), parts.failure_policy, Arc::clone(cache));
+    if parts.guard.is_api_only {
+        // envtest disables it too, because no controller creates the default ServiceAccounts.
+        rules.remove_plugin("ServiceAccount");
+    }
     Registry::new(parts.store.clone(), parts.world.clone(), rules, Arc::clone(cache.snapshot().catalog()))
 }
 

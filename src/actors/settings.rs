@@ -63,6 +63,8 @@ pub struct NodeSettings {
     pub edge_log: crate::edge_process::LogOptions,
     /// `shoal up --no-controllers`. It is no setting, so that it cannot outlast the repair.
     pub no_controllers: bool,
+    /// `shoal sandbox --no-controllers`: only the controllers that the API needs run.
+    pub api_only: bool,
     /// Who else there is, and what they are told.
     pub mesh: MeshSettings,
     /// The quorum, the control actors, and what follows a node's death.

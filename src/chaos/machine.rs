@@ -17,8 +17,6 @@ use super::test_bed::program::{bounded, within};
 use shoal_cli::failure::Failure;
 use shoal_world::task::spawn_blocking;
 
-/// Lines of a node's log that are told when it ends by itself.
-const TAIL: usize = 20;
 /// How long a command about the node may take.
 const COMMAND: Duration = Duration::from_mins(1);
 /// How long the import of an image may take.
@@ -245,10 +243,7 @@ impl Machine {
 
     /// The end of its log.
     pub fn log_tail(&self) -> String {
-        let text = std::fs::read(self.plot.log()).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let lines: Vec<&str> = text.lines().rev().take(TAIL).collect();
-        lines.into_iter().rev().collect::<Vec<_>>().join("\n")
+        shoal_cli::sandbox::program::log_tail(&self.plot.log())
     }
 
     /// Takes all the room that its disk has.

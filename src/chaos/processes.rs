@@ -1,6 +1,5 @@
 //! The processes of a machine, found by its network namespace: the node process, the edge process, shims and containers.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use nix::unistd::Pid;
 
 use super::test_bed::program::pin;
 use shoal_cli::failure::Failure;
-use shoal_model::CollectTree as _;
+use shoal_cli::sandbox::program::parents;
 
 /// How long a killed process may take to exit, and the interval between checks.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -64,27 +63,4 @@ fn is_running(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
     states.any(|status| !status.contains("State:\tZ"))
-}
-
-/// Every process with its parent.
-fn parents() -> BTreeMap<u32, u32> {
-    let names = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let parent = |pid: u32| {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-        Some((pid, line.trim().parse().ok()?))
-    };
-    pids.filter_map(parent).collect_tree()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_process_has_a_parent_but_the_first() {
-        let parents = parents();
-        assert_eq!(parents.get(&std::process::id()).copied(), Some(std::os::unix::process::parent_id()));
-    }
 }

@@ -30,6 +30,8 @@ use shoal_world::clock::{Clock as _, SystemClock};
 use shoal_world::disk::real::RealDisk;
 use shoal_world::entropy::SystemEntropy;
 
+/// A file in the data directory of a sandbox node, whose recorded PIDs may be those of another PID namespace.
+pub const SANDBOX_MARKER: &str = "sandbox.marker";
 /// How long the process may take to stop before it is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 /// How often the lock is looked at while waiting.
@@ -86,6 +88,7 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
 /// Stops the node and removes what `mode` covers.
 pub fn take_down(settings: &NodeSettings, mode: DownMode) -> Result<(), Failure> {
     let data = &settings.data;
+    refuse_sandbox(data)?;
     let is_uninstall = matches!(mode, DownMode::Uninstall { .. });
     let keeps_data = data.exists() && matches!(mode, DownMode::Stop | DownMode::Uninstall { keep_data: true, .. });
     let is_last = matches!(mode, DownMode::Uninstall { is_on_host: true, .. }) && shared_state::is_only_node(settings);
@@ -129,6 +132,14 @@ pub fn take_down(settings: &NodeSettings, mode: DownMode) -> Result<(), Failure>
     let kept = kept.map_err(|error| failed(data, error))?;
     println!("removed {}{}", if data.exists() { "the node's files from " } else { "" }, data.display());
     kept.iter().for_each(|kept| println!("kept {kept}"));
+    Ok(())
+}
+
+/// Fails if the node belongs to a sandbox.
+pub fn refuse_sandbox(data: &Path) -> Result<(), Failure> {
+    if data.join(SANDBOX_MARKER).exists() {
+        return Err(Failure::new("this node belongs to a sandbox, and stops when `shoal sandbox` exits"));
+    }
     Ok(())
 }
 

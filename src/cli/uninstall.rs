@@ -45,6 +45,7 @@ pub fn run(flags: &UninstallFlags) -> Result<ExitCode, Failure> {
         flags.confirmation.ask("Uninstalling Shoal permanently removes:", &effects)?;
     }
 
+    node.iter().try_for_each(|node| down::refuse_sandbox(&node.data))?;
     let marker = node.as_ref().map(|node| down::marker::DownMarker::create(&node.run));
     if is_on_host {
         stop_service()?;

@@ -40,9 +40,11 @@ pub fn run(flags: UpFlags, run_out: RunOut) -> Result<ExitCode, Failure> {
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     let token = flags.join.token.clone();
     let no_controllers = flags.no_controllers;
+    let api_only = flags.api_only;
     let sources = sources(flags)?;
     let mut settings = Settings::load(&sources)?;
     settings.node.no_controllers = no_controllers;
+    settings.node.api_only = api_only;
     logging::start(&settings.log)?;
     settings.node.edge_log =
         LogOptions { filter: settings.log.filter.clone(), is_json: settings.log.format == LogFormat::Json };

@@ -125,6 +125,22 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
     controllers
 }
 
+/// Whether the API is incomplete without this controller. Kubernetes does most of this work in kube-apiserver.
+pub fn is_needed_by_api(name: &str) -> bool {
+    let needed: [&dyn Controller; 8] = [
+        &namespace::Namespaces,
+        &Definitions,
+        &apiregistration::LocalApiServices,
+        &PRIORITY_CLASSES,
+        &DEFAULT_ROLES,
+        &AggregatedRoles,
+        &FLOW_DEFAULTS,
+        &FlowSchemas,
+    ];
+    matches!(name, "kubernetes-service-controller" | "service-cidr-controller")
+        || needed.iter().any(|controller| controller.name() == name)
+}
+
 /// The controllers that make and place pods.
 fn workload_controllers() -> Vec<Box<dyn Controller>> {
     vec![

@@ -3,7 +3,7 @@
 
 pub mod balancer;
 pub mod bridge;
-mod firewall;
+pub mod firewall;
 pub mod host_ranges;
 mod ipam;
 mod link;

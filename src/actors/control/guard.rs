@@ -25,8 +25,10 @@ const DISABLED: &str = "this node runs with --no-controllers; restart it without
 /// Decides what this node's controllers may work on. The default allows everything and records nothing.
 #[derive(Default)]
 pub struct ControllerGuard {
-    /// Set by `shoal up --no-controllers`.
+    /// Set by `shoal up --no-controllers`, and with `is_api_only`.
     pub is_disabled: bool,
+    /// Set by `shoal sandbox --no-controllers`. The controllers that the API needs run despite `is_disabled`.
+    pub is_api_only: bool,
     crashes: watch::Sender<CrashList>,
     /// Spares healthy controllers the lock of `crashes`.
     has_crashes: AtomicBool,
@@ -35,8 +37,9 @@ pub struct ControllerGuard {
 
 impl ControllerGuard {
     /// Loads the crashes of earlier processes. A damaged file counts as empty: it costs only further crashes.
-    pub fn open(data: &Path, is_disabled: bool, clock: Arc<dyn Clock>) -> Arc<Self> {
-        let guard = Self { is_disabled, storage: Some((data.join(LIST_FILE), clock)), ..Self::default() };
+    pub fn open(data: &Path, is_disabled: bool, is_api_only: bool, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let storage = Some((data.join(LIST_FILE), clock));
+        let guard = Self { is_disabled: is_disabled || is_api_only, is_api_only, storage, ..Self::default() };
         let stored = std::fs::read(data.join(LIST_FILE)).ok().and_then(|bytes| json_text::read(&bytes).ok());
         guard.update(|list| list.merge(stored.unwrap_or_default()));
         let path = data.join(NOTE_FILE);
@@ -52,6 +55,11 @@ impl ControllerGuard {
             tracing::warn!("{DISABLED}");
         }
         Arc::new(guard)
+    }
+
+    /// Whether this node may start the controller.
+    pub fn is_enabled(&self, controller: &str) -> bool {
+        !self.is_disabled || (self.is_api_only && shoal_controllers::is_needed_by_api(controller))
     }
 
     /// Calls `compute`, and records `work` as the cause if that panics or ends the process.
@@ -86,7 +94,8 @@ impl ControllerGuard {
                 end.rfc3339()
             )
         });
-        self.is_disabled.then(|| DISABLED.to_owned()).into_iter().chain(paused).chain(skips).collect()
+        let is_in_repair = self.is_disabled && !self.is_api_only;
+        is_in_repair.then(|| DISABLED.to_owned()).into_iter().chain(paused).chain(skips).collect()
     }
 
     /// The skips whose key is unchanged in `store`, each with its object.

@@ -193,7 +193,7 @@ impl HostState {
             self.parts.board.put(actor, epoch, 0, lease.report().clone());
             return lease.take(epoch);
         }
-        if self.parts.guard.is_disabled {
+        if !self.parts.guard.is_enabled(actor) {
             return;
         }
         let Some(controller) = self.parts.controllers.iter().find(|one| one.name() == actor) else {

@@ -250,7 +250,7 @@ fn parts(
             protobuf_cache: settings.api.protobuf_cache,
             ..RequestLimits::default()
         },
-        guard: ControllerGuard::open(&settings.data, settings.no_controllers, world.clock.clone()),
+        guard: ControllerGuard::open(&settings.data, settings.no_controllers, settings.api_only, world.clock.clone()),
         store,
         world,
         mesh: Some(body.mesh.clone()),

@@ -3,13 +3,15 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
 
 use shoal_cli::failure::Failure;
+use shoal_cli::sandbox::program::remove_settings;
+pub use shoal_cli::sandbox::program::{ip, outcome};
 
 /// How long `nft` may take.
 const QUICK: Duration = Duration::from_secs(20);
@@ -17,16 +19,6 @@ const QUICK: Duration = Duration::from_secs(20);
 /// Where `ip netns` pins a namespace.
 pub fn pin(namespace: &str) -> PathBuf {
     Path::new("/run/netns").join(namespace)
-}
-
-/// Runs `ip` with words separated by blanks.
-///
-/// # Errors
-/// What it complains about.
-pub fn ip(words: &str) -> Result<(), Failure> {
-    let output = Command::new("ip").args(words.split_whitespace()).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| Failure::from(error).context("cannot run `ip`"))?;
-    outcome(&output).map(drop).map_err(|failure| failure.context(&format!("ip {words}")))
 }
 
 /// A program in a network namespace. Unlike with `ip netns exec`, mounts stay those of the machine, which the pins of pods
@@ -47,10 +39,7 @@ pub fn within(namespace: &str, program: &Path) -> Result<Command, Failure> {
         });
     }
     command.process_group(0).stdin(Stdio::null()).env("NO_COLOR", "1");
-    // What the caller's shell says about some other node is not meant for these.
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("SHOAL_")) {
-        command.env_remove(name);
-    }
+    remove_settings(&mut command);
     Ok(command)
 }
 
@@ -76,14 +65,4 @@ pub async fn nft(namespace: &str, script: &str) -> Result<(), Failure> {
     drop(writer);
     command.args(["-f", "-"]).stdin(reader);
     bounded(command, QUICK).await.map(drop).map_err(|failure| failure.context("nft"))
-}
-
-/// The standard output of a command that succeeded, or else all of its output as the error.
-pub fn outcome(output: &Output) -> Result<String, Failure> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        return Ok(text(&output.stdout));
-    }
-    let said = [text(&output.stdout), text(&output.stderr)].join(" ");
-    Err(Failure::new(if said.trim().is_empty() { output.status.to_string() } else { said.trim().to_owned() }))
 }

@@ -53,6 +53,9 @@ pub struct UpFlags {
     /// Serve the API and keep the pods, but run no scheduler, controller or autoscaler (for repairs)
     #[arg(long)]
     pub no_controllers: bool,
+    /// Behave like kube-apiserver under envtest, for `shoal sandbox --no-controllers`
+    #[arg(long, hide = true)]
+    pub api_only: bool,
     /// Log filter, such as `debug` or `info,shoal::store=trace`
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,

@@ -35,6 +35,7 @@ impl Settings {
             acme: Default::default(),
             edge_log: Default::default(),
             no_controllers: false,
+            api_only: false,
             registration: Default::default(),
             pod_security: Default::default(),
             mesh: MeshSettings {

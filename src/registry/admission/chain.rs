@@ -35,6 +35,11 @@ impl AdmissionChain {
         self
     }
 
+    /// Removes the plugin with this name.
+    pub fn remove_plugin(&mut self, name: &str) {
+        self.plugins.retain(|plugin| plugin.name() != name);
+    }
+
     /// Appends the plugin that calls webhooks, and keeps it for status reports.
     pub(super) fn with_webhooks(self, webhooks: AdmissionWebhooks) -> Self {
         Self { webhooks: Some(webhooks.clone()), ..self }.with_plugin(webhooks)

@@ -51,6 +51,7 @@ pub fn blank() -> NodeSettings {
         acme: Default::default(),
         edge_log: Default::default(),
         no_controllers: false,
+        api_only: false,
         registration: Default::default(),
         pod_security: Default::default(),
         mesh: MeshSettings {
