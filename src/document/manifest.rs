@@ -75,6 +75,10 @@ impl ParsedFile {
                     kustomize_advice(directory)
                 )));
             }
+            if is_compose_file(&document.value) {
+                let advice = "run it with `shoal compose up`, or print its objects with `shoal compose convert`";
+                return Err(ManifestError::new(format!("{place}: this is a Compose file; {advice}")));
+            }
             file.collect(&place, document.value).map_err(|error| error.context(&place))?;
         }
         Ok(file)
@@ -144,6 +148,11 @@ fn is_kustomization(name: &str, object: &Value) -> bool {
         "" => has_its_name || text(object, "/kind") == "Kustomization",
         api_version => api_version.starts_with("kustomize.config.k8s.io/"),
     }
+}
+
+fn is_compose_file(object: &Value) -> bool {
+    let is_untyped = at(object, "/apiVersion").is_null() && at(object, "/kind").is_null();
+    is_untyped && (at(object, "/services").is_object() || at(object, "/include").is_array())
 }
 
 fn check_metadata(object: &Value) -> Result<(), ManifestError> {

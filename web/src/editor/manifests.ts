@@ -77,9 +77,15 @@ function expandList(value: Json): Json[] {
   return value.items.flatMap((item) => expandList(isObject(item) ? withFields(types, item) : item));
 }
 
+function isComposeFile(value: JsonObject): boolean {
+  if ("apiVersion" in value || "kind" in value) return false;
+  return isObject(value.services) || Array.isArray(value.include);
+}
+
 function validate(value: Json, index: number): JsonObject {
   const fail = (cause: string): Error => new Error(`Object ${index + 1}: ${cause}`);
   if (!isObject(value)) throw fail("the document must be a mapping with apiVersion, kind and metadata.");
+  if (isComposeFile(value)) throw new Error("This is a Compose file. Run `shoal compose up` in its directory.");
   if (!groupVersionPath(textAt(value, "apiVersion"))) throw fail("apiVersion is missing or malformed.");
   if (!textAt(value, "kind")) throw fail("kind is missing.");
   if (!textAt(value, "metadata", "name") && !textAt(value, "metadata", "generateName")) {

@@ -76,6 +76,7 @@ fn ambiguous_content_is_read_with_a_warning_that_names_the_line() {
 #[test]
 fn errors_name_the_file_the_line_and_the_cause() {
     for (text, expected) in [
+        ("services: {web: {image: a}}", "f:1: this is a Compose file; run it with `shoal compose up`"),
         ("kind: Pod\n", "f:1: apiVersion is missing"),
         ("apiVersion: v1\nkind: Pod\n", "f:1: metadata.name is missing"),
         ("apiVersion: v1\nkind: Pod\nmetadata: {name: 010}", "f:1: metadata.name must be a string, but is read as 8"),
