@@ -6,6 +6,8 @@ mod cluster {
     pub mod bad_input;
     pub mod command_line;
     #[cfg(test)]
+    pub mod compose;
+    #[cfg(test)]
     pub mod daily_tasks;
     #[cfg(test)]
     pub mod deep_input;

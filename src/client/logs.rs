@@ -38,14 +38,14 @@ pub fn run(flags: &LogsFlags) -> Result<ExitCode, Failure> {
             Some(target) => {
                 print(&session, flags, &find_pod(&session, target).await?, "").await.map(|()| ExitCode::SUCCESS)
             }
-            None => print_selected(&session, flags).await,
+            None => print_selected(&session, flags, flags.selector.as_deref().unwrap_or_default()).await,
         }
     })
 }
 
-/// Prints the logs of every pod that `--selector` matches. A failure for one pod does not stop the others.
-async fn print_selected(session: &Session, flags: &LogsFlags) -> Result<ExitCode, Failure> {
-    let list = list_pods(session, flags.selector.as_deref().unwrap_or_default()).await?;
+/// Prints the logs of every pod that `selector` matches. A failure for one pod does not stop the others.
+pub async fn print_selected(session: &Session, flags: &LogsFlags, selector: &str) -> Result<ExitCode, Failure> {
+    let list = list_pods(session, selector).await?;
     let pods = items(&list, "items");
     if pods.is_empty() {
         eprintln!("No resources found in {} namespace.", session.namespace);

@@ -1,0 +1,255 @@
+//! `shoal compose up`: validates, builds, applies in dependency order, waits, and prunes.
+//!
+//! Each step is decided from the live objects, so the next run completes an interrupted run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use http::Method;
+use serde_json::Value;
+
+use super::deployed::{CLAIM, DeployedProject, is_among, is_workload, reference, service_of};
+use super::flags::{ComposeFlags, ComposeUpFlags};
+use super::{builder, local, status};
+use crate::apply::wait;
+use crate::client::{JSON, warnings};
+use crate::failure::Failure;
+use shoal_compose::project::Project;
+use shoal_compose::translate::{DIGEST_ANNOTATION, object_name, translate};
+use shoal_document::pointer::{at, list, number, set, text};
+
+/// The services that a run may change, by their [`object_name`].
+struct ServiceScope {
+    selected: BTreeSet<String>,
+    /// All services of the file, also those of disabled profiles. Any other service is an orphan.
+    defined: BTreeSet<String>,
+    remove_orphans: bool,
+}
+
+pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), Failure> {
+    let project = local::load(flags, &options.services)?;
+    let services = select_services(&project, &options.services, options.no_deps);
+    if services.is_empty() {
+        return Err(Failure::new("the project has no enabled service; name a service, or pass --profile"));
+    }
+    let scope = ServiceScope::new(&project, &services, options.remove_orphans);
+    let deployed = DeployedProject::open(&flags.client, &project.name).await?;
+    let live = deployed.list_objects(&[]).await?;
+
+    let mut facts = local::read_facts(&project, &deployed.session.namespace);
+    let claims = deployed.list(CLAIM, "").await?;
+    facts.claims.extend(claims.iter().map(|claim| text(claim, "/metadata/name").to_owned()));
+    facts.images = builder::previous_images(&project, &facts.namespace, &live);
+    let translation = translate(&project, &facts);
+    local::print_warnings(&translation.warnings);
+    for object in local::into_objects(translation)?.iter().filter(|object| scope.includes(object)) {
+        let context = format!("nothing was changed: cannot apply {}", reference(object));
+        validate(&deployed, object).await.map_err(|failure| failure.context(&context))?;
+    }
+    if !options.no_build {
+        let engine = options.engine.as_deref();
+        facts
+            .images
+            .extend(builder::build_and_push(&flags.client, &deployed.session, &project, &services, engine).await?);
+    }
+    let mut objects = local::into_objects(translate(&project, &facts))?;
+    objects.retain(|object| scope.includes(object));
+
+    for orphan in live.iter().filter(|object| is_workload(object) && scope.is_orphan(object) && !scope.remove_orphans) {
+        warnings::print(&format!("{} is no longer in the Compose file; see --remove-orphans", reference(orphan)));
+    }
+    // An obsolete object can hold a port or a volume that its successor needs. Old pods use the rest until they stop.
+    let (blocking, rest): (Vec<_>, Vec<_>) = scope
+        .find_obsolete(&live, &objects)
+        .into_iter()
+        .partition(|object| is_workload(object) || matches!(text(object, "/kind"), "Service" | "Ingress"));
+    deployed.delete(&blocking, options.wait_timeout).await?;
+    roll_out(&deployed, &objects, options.wait_timeout).await?;
+    deployed.delete(&rest, options.wait_timeout).await?;
+    println!("Project {} is ready in namespace {}.", project.name, facts.namespace);
+    status::print_addresses(&deployed, &services).await
+}
+
+impl ServiceScope {
+    fn new(project: &Project, services: &[String], remove_orphans: bool) -> Self {
+        let enabled = local::entries(&project.model, "/services").map(|(name, _)| name);
+        let mut scope = Self { selected: BTreeSet::new(), defined: BTreeSet::new(), remove_orphans };
+        scope.selected.extend(services.iter().map(|name| object_name(name)));
+        scope.defined.extend(enabled.chain(&project.disabled_services).map(|name| object_name(name)));
+        scope
+    }
+
+    /// The live objects to delete. A volume is never among them.
+    fn find_obsolete<'a>(&self, live: &'a [Value], desired: &[Value]) -> Vec<&'a Value> {
+        let may_change = |object: &Value| self.includes(object) || (self.remove_orphans && self.is_orphan(object));
+        // A service outside of the scope may still use a shared object.
+        let is_whole_project = live.iter().all(may_change);
+        live.iter()
+            .filter(|object| text(object, "/kind") != CLAIM && !is_among(object, desired))
+            .filter(|object| if service_of(object).is_some() { may_change(object) } else { is_whole_project })
+            .collect()
+    }
+
+    fn includes(&self, object: &Value) -> bool {
+        service_of(object).is_none_or(|service| self.selected.contains(service))
+    }
+
+    fn is_orphan(&self, object: &Value) -> bool {
+        service_of(object).is_some_and(|service| !self.defined.contains(service))
+    }
+}
+
+/// The named services and their enabled dependencies, or all enabled services if none is named.
+fn select_services(project: &Project, named: &[String], no_deps: bool) -> Vec<String> {
+    let mut selected = BTreeSet::new();
+    let mut pending: Vec<&String> = named.iter().collect();
+    while let Some(name) = pending.pop() {
+        if selected.insert(name) && !no_deps {
+            pending.extend(local::entries(local::service(project, name), "/depends_on").map(|(name, _)| name));
+        }
+    }
+    let enabled = local::entries(&project.model, "/services").map(|(name, _)| name);
+    enabled.filter(|name| named.is_empty() || selected.contains(name)).cloned().collect()
+}
+
+/// Checks ownership, permissions, validation and admission by a dry run.
+async fn validate(deployed: &DeployedProject, object: &Value) -> Result<(), Failure> {
+    let target = deployed.target(object)?;
+    if !deployed.find_own(&target).await?.is_some_and(|live| needs_replacement(&live, object)) {
+        return target.apply(&deployed.session, object, "force=true&dryRun=All").await.map(drop);
+    }
+    // Under its own name, the replacement would be rejected for changing an immutable field.
+    let mut renamed = object.clone();
+    if let Some(metadata) = renamed.get_mut("metadata") {
+        set(metadata, "name", "");
+        set(metadata, "generateName", format!("{}-", target.name));
+    }
+    let path = format!("{}?dryRun=All", target.resource.path(Some(&target.namespace), None));
+    match deployed.session.write(Method::POST, &path, JSON, &renamed).await {
+        // The live object still counts against the quota, but is deleted first.
+        Err(failure) if failure.message().contains("exceeded quota") => Ok(()),
+        outcome => outcome.map(drop),
+    }
+}
+
+/// Applies each workload after its dependencies are ready. `shoal.dev/after` alone would not order an update.
+async fn roll_out(deployed: &DeployedProject, objects: &[Value], timeout: Duration) -> Result<(), Failure> {
+    let (independent, dependent): (Vec<_>, Vec<_>) = objects.iter().partition(|object| after(object).is_empty());
+    let mut started: Vec<&Value> = Vec::new();
+    for object in independent.into_iter().chain(dependent) {
+        let name = reference(object);
+        // An entry with the suffix `:started` matches nothing, and needs no wait.
+        let is_awaited = |other: &&Value| after(object).split(',').any(|entry| entry == reference(other));
+        let awaited: Vec<_> = started.iter().copied().filter(is_awaited).collect();
+        let waited = wait_until_ready(deployed, &awaited, timeout).await;
+        waited.map_err(|failure| failure.context(&format!("stopped before {name}")))?;
+        apply(deployed, object, timeout)
+            .await
+            .map_err(|failure| failure.context(&format!("failed to apply {name}")))?;
+        if is_workload(object) {
+            started.push(object);
+        }
+    }
+    wait_until_ready(deployed, &started, timeout).await
+}
+
+async fn apply(deployed: &DeployedProject, object: &Value, timeout: Duration) -> Result<(), Failure> {
+    let target = deployed.target(object)?;
+    // The owner is checked again, because a build can take minutes.
+    if let Some(live) = deployed.find_own(&target).await?.filter(|live| needs_replacement(live, object)) {
+        deployed.delete(&[&live], timeout).await?;
+    }
+    let (outcome, _) = target.apply(&deployed.session, object, "force=true").await?;
+    println!("{} {outcome}", target.resource.qualified(&target.name));
+    Ok(())
+}
+
+async fn wait_until_ready(deployed: &DeployedProject, workloads: &[&Value], timeout: Duration) -> Result<(), Failure> {
+    let targets = workloads.iter().map(|workload| deployed.target(workload)).collect::<Result<Vec<_>, _>>()?;
+    wait::until_ready(&deployed.session, &targets, timeout).await?;
+    // `until_ready` only warns of a Job that is still running.
+    for job in targets.iter().filter(|target| target.resource.kind == "Job") {
+        let live = deployed.session.get(&job.path, JSON).await?;
+        if !has_condition(&live, "Complete") {
+            let active = number(&live, "/status/active");
+            return Err(Failure::new(format!(
+                "job/{} has not completed (active pods: {active}); run `shoal compose up` again to keep waiting",
+                job.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the live object must be gone before the desired object is applied.
+fn needs_replacement(live: &Value, desired: &Value) -> bool {
+    let digest = |job: &Value| at(job, "/metadata/annotations").get(DIGEST_ANNOTATION).cloned();
+    let is_headless = |service: &Value| text(service, "/spec/clusterIP") == "None";
+    match text(desired, "/kind") {
+        _ if !at(live, "/metadata/deletionTimestamp").is_null() => true,
+        "Job" => {
+            digest(live) != digest(desired) || has_condition(live, "Failed") || has_condition(live, "FailureTarget")
+        }
+        "Service" => is_headless(live) != is_headless(desired),
+        _ => false,
+    }
+}
+
+fn has_condition(job: &Value, name: &str) -> bool {
+    let conditions = list(job, "/status/conditions");
+    conditions.iter().any(|condition| text(condition, "/type") == name && text(condition, "/status") == "True")
+}
+
+fn after(object: &Value) -> &str {
+    at(object, "/metadata/annotations").get("shoal.dev/after").and_then(Value::as_str).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use shoal_compose::load::load_text;
+    use shoal_compose::translate::SERVICE_LABEL;
+
+    const FILE: &str = "services:
+  web: {image: a, depends_on: [db]}
+  db: {image: a}
+  debug: {image: a, profiles: [debug]}
+";
+
+    #[test]
+    fn compose_prunes_only_within_the_selected_services() {
+        let project = load_text(FILE, &std::env::temp_dir().join("shop")).unwrap();
+        let object = |kind: &str, name: &str, service: Option<&str>| json!({ "kind": kind, "metadata": { "name": name, "labels": { SERVICE_LABEL: service } } });
+        let desired = [object("Deployment", "web", Some("web"))];
+        for (jobs, named, no_deps, remove_orphans, expected) in [
+            ("web db", "", false, false, "secret/shared job/web job/db"),
+            ("web db", "web", false, false, "secret/shared job/web job/db"),
+            ("web db", "web", true, true, "job/web"),
+            ("web db", "db", false, false, "job/db"),
+            ("orphan", "", false, false, ""),
+            ("orphan", "", false, true, "secret/shared job/orphan"),
+            ("orphan debug", "", false, true, "job/orphan"),
+        ] {
+            let mut live = vec![desired[0].clone(), object(CLAIM, "data", None), object("Secret", "shared", None)];
+            live.extend(jobs.split(' ').map(|name| object("Job", name, Some(name))));
+            let named: Vec<_> = named.split_whitespace().map(str::to_owned).collect();
+            let scope = ServiceScope::new(&project, &select_services(&project, &named, no_deps), remove_orphans);
+            let obsolete: Vec<_> = scope.find_obsolete(&live, &desired).into_iter().map(reference).collect();
+            assert_eq!(obsolete.join(" "), expected, "{jobs}, {named:?}");
+        }
+    }
+
+    #[test]
+    fn compose_replaces_only_changed_or_failed_jobs() {
+        let job = |digest: &str, condition: &str| {
+            let status = json!({ "conditions": [{ "type": condition, "status": "True" }] });
+            json!({ "kind": "Job", "metadata": { "annotations": { DIGEST_ANNOTATION: digest } }, "status": status })
+        };
+        for (digest, condition, expected) in [("a", "Complete", false), ("b", "Complete", true), ("a", "Failed", true)]
+        {
+            assert_eq!(needs_replacement(&job(digest, condition), &job("a", "")), expected, "{digest} {condition}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! `shoal compose` with real containers, for a user who has only `edit` in one namespace.
+
+use std::fs;
+
+use super::node::{Node, SHOAL, outcome, text};
+
+const FILE: &str = "name: shop
+x-common: &common
+  image: shoal.local/toolbox:latest
+  volumes: ['data:/data']
+  stop_grace_period: 1s
+services:
+  migrate:
+    <<: *common
+    command: ${MIGRATION}
+  web:
+    <<: *common
+    command: [http-echo, --text, '${MIGRATION}']
+    depends_on:
+      migrate: {condition: service_completed_successfully}
+volumes:
+  data:
+";
+
+#[test]
+fn compose_project_keeps_its_data_through_updates_and_down() {
+    let node = Node::start("embedded");
+    let directory = tempfile::tempdir().unwrap();
+    let kubeconfig = directory.path().join("jane");
+    fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
+    node.shoal(&["user", "create", "jane", "--output", text(&kubeconfig)]);
+    node.kubectl(&["create", "rolebinding", "jane", "--clusterrole=edit", "--user=jane"]);
+    node.eventually(&["auth", "can-i", "create", "jobs", "--as=jane"], |answer| answer.trim() == "yes");
+    let set_migration =
+        |command: &str| fs::write(directory.path().join(".env"), format!("MIGRATION={command}")).unwrap();
+    let compose = |words: &str| {
+        let mut command = node.command(SHOAL, &["compose"]);
+        command.args(words.split(' ')).current_dir(directory.path()).env("KUBECONFIG", &kubeconfig);
+        outcome(&command.output().unwrap())
+    };
+    let remaining = || node.kubectl(&["get", "pvc,deployments,jobs,pods", "-o", "name"]);
+
+    set_migration("touch /data/first");
+    compose("up -d").unwrap();
+    let again = compose("up").unwrap();
+    assert!(["created", "configured", "deleted"].iter().all(|verb| !again.contains(verb)), "{again}");
+    let pods = compose("ps").unwrap();
+    assert!(pods.contains("Running") && !pods.contains("migrate"), "{pods}");
+
+    let before = remaining();
+    let refusal = compose("-p other up").unwrap_err();
+    assert!(refusal.contains("belongs to the Compose project shop"), "{refusal}");
+    compose("-p other down -v").unwrap();
+    assert_eq!(remaining(), before);
+
+    // An unfinished migration holds back the update of its dependent.
+    set_migration("sleep 600");
+    let failure = compose("up --wait-timeout 10").unwrap_err();
+    assert!(failure.contains("stopped before deployment/web"), "{failure}");
+    assert_eq!(compose("exec -T web wget -q -O - http://127.0.0.1:8080/").unwrap(), "touch /data/first\n");
+
+    compose("down").unwrap();
+    assert_eq!(remaining().lines().count(), 1, "only the volume remains");
+    set_migration("ls /data");
+    compose("up web").unwrap();
+    assert!(compose("logs migrate").unwrap().contains("first"));
+    compose("down -v").unwrap();
+    assert_eq!(remaining(), "");
+}
