@@ -7,9 +7,13 @@
 pub mod bounds;
 pub mod config;
 pub mod json;
+pub mod jsonpath;
+pub mod manifest;
 pub mod outcome;
 pub mod stream;
 pub mod text;
 mod yaml;
+
+pub use shoal_model::pointer;
 
 pub use self::yaml::graph;
