@@ -24,7 +24,6 @@ use cluster::{AdmissionFlags, ControlFlags, RecoverFlags};
 pub use lifecycle::{DoctorFlags, DownFlags, InstallFlags};
 use membership::{DrainFlags, LeaveFlags};
 pub use node::{ImageCommand, ImageFlags, NodeFlags, UpFlags};
-pub use shoal_client::arguments::{ApplyFlags, DeleteFlags, DescribeFlags, ExecFlags, GetFlags, LogsFlags};
 pub use shoal_client::arguments::{ClientFlags, JsonOutputFlag, duration, manifests, net, objects, tools};
 use shoal_client::command::ClientCommand;
 pub use sim::{Scenario, SimFlags};

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use clap::Subcommand;
+use clap::Parser;
 
 use crate::arguments::cluster::{MembersFlags, TokenFlags};
 use crate::arguments::dashboard::DashboardFlags;
@@ -19,7 +19,7 @@ use crate::{
     token, top, undo, version, why, workloads,
 };
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, Parser)]
 pub enum ClientCommand {
     /// Build and run the application of a Compose file
     Compose(compose::ComposeFlags),

@@ -126,10 +126,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::arguments::{Arguments, Command};
+    use crate::command::ClientCommand;
 
     fn flags(line: &str) -> TopFlags {
-        let Command::Top(flags) = Arguments::parse_from(line.split(' ')).command else { panic!("{line}") };
+        let ClientCommand::Top(flags) = ClientCommand::parse_from(line.split(' ')) else { panic!("{line}") };
         flags
     }
 
