@@ -60,19 +60,22 @@ fn pushed_image_of_a_namespace_user_runs_on_a_worker_that_joins_later() {
 fn pushed_images_survive_bad_input_a_killed_node_and_a_damaged_copy() {
     let segment = Segment::new();
     let mut api = Machine::found(&segment, "n0", "hollow");
+    api.shoal(&["config", "set", "images.pushed_limit=1Mi"]);
     let holder = Machine::worker(&segment, "n1", "hollow", &api);
     let layer = image::file("who", "content");
     let archive = write_archive(&segment, std::slice::from_ref(&layer));
     refuses_bad_archives(&api, &archive);
 
-    // Without a second copy the push cannot finish.
-    holder.stop_node_process();
+    // While the second node cannot store the layer, the push cannot finish.
+    let uid = api.field("namespace/default", ".metadata.uid");
+    let obstacle = holder.data.join(format!("pushed-images/default_{uid}")).join(Digest::of(&layer).hex());
+    fs::create_dir_all(&obstacle).unwrap();
     let mut client = api.command(SHOAL).args(["image", "push", text(&archive)]).stderr(Stdio::null()).spawn().unwrap();
     let blob = wait_until("the layer's upload", PATIENCE, || blob_path(&api, &layer));
     api.kill_9();
     client.kill().unwrap();
     assert!(!client.wait().unwrap().success());
-    holder.go_on();
+    fs::remove_dir(obstacle).unwrap();
     api.up(&[]);
     api.wait_usable();
     assert_eq!(listed(&api), json!([]));
@@ -92,7 +95,6 @@ fn pushed_images_survive_bad_input_a_killed_node_and_a_damaged_copy() {
         if report.contains("Push the image with") { Ok(()) } else { Err(report) }
     });
 
-    api.shoal(&["config", "set", "images.pushed_limit=1Mi"]);
     let large = write_archive(&segment, &[image::file("large", &"x".repeat(2 << 20))]);
     assert_contains(&api.try_shoal(&["image", "push", text(&large)]).unwrap_err(), "images.pushed_limit");
 }

@@ -14,6 +14,7 @@ use crate::agent::volume_images;
 use shoal_plan::pod::action::PodEvent;
 use shoal_plan::pod::image::NOT_PUSHED;
 use shoal_procedure::image_catalog::{PREFIX, PushedReference};
+use shoal_runtime::images::configuration::foreign_platform;
 use shoal_runtime::images::reference::normalize;
 use shoal_runtime::{Error, Image};
 
@@ -77,7 +78,7 @@ impl PushedPull<'_> {
         let parts = &self.site.parts;
         let Some(resolved) = self.source.look_up(self.namespace(), self.reference).await? else { return Ok(None) };
         let built_for = &resolved.image.architecture;
-        if !self.container.is_empty() && *built_for != parts.node.machine.architecture {
+        if !self.container.is_empty() && is_foreign(built_for, &parts.node.machine.architecture) {
             return Err(Error::System(format!(
                 "the image is for the architecture {built_for}, and this node is {}; add the nodeSelector \
                  `kubernetes.io/arch: {built_for}`",
@@ -140,6 +141,12 @@ impl PushedPull<'_> {
     fn namespace(&self) -> &str {
         self.site.pod.metadata.namespace.as_deref().unwrap_or_default()
     }
+}
+
+/// Applies the rule of a push, which knows aliases and compatible architectures.
+fn is_foreign(image: &str, node: &str) -> bool {
+    let config = serde_json::json!({ "os": "linux", "architecture": image }).to_string();
+    matches!(foreign_platform(config.as_bytes(), &[node]), Ok(Some(_)))
 }
 
 /// Makes `imageID` show the digest of the runtime name that starts with `prefix`. Other names may be of other namespaces.
