@@ -77,6 +77,8 @@ pub struct NodeSettings {
     pub manifests: PathBuf,
     /// The limit of the usage history. 0 turns it off.
     pub history_max_bytes: u64,
+    /// The limit of the pushed images of each namespace.
+    pub pushed_limit_bytes: u64,
     /// The undo history and the volume trash.
     pub undo: UndoSettings,
     /// `shoal upgrade` and the feature level.

@@ -144,9 +144,7 @@ impl ImageCatalog {
     /// Adds `image` and moves its tags to it. If it is present, it retains its other tags.
     pub fn insert(&mut self, mut image: PushedImage) {
         // A name that was removed and is used again starts out private.
-        if !self.images.iter().any(|old| old.name == image.name) {
-            self.sharing.remove(&image.name);
-        }
+        self.sharing.retain(|name, _| self.images.iter().any(|old| old.name == *name));
         for tag in &image.tags {
             self.untag(&image.name, tag, image.pushed);
         }

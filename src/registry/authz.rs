@@ -20,6 +20,7 @@ use shoal_plan::rights::{Access, BindingMatch, PolicyRule, Rights};
 use shoal_view::ObjectCache;
 
 pub use command::action_of;
+pub use shoal_model::well_known::EXPLAIN_PREFIX;
 
 /// What a request asks to do.
 #[derive(Debug, Clone)]
@@ -250,9 +251,6 @@ fn is_public_information(path: &str) -> bool {
 pub fn unauthorized() -> Status {
     Status::new(Reason::Unauthorized, "Unauthorized")
 }
-
-/// The prefix of the paths that explain scheduling, plans and routes.
-pub const EXPLAIN_PREFIX: &str = "/shoal/v1/explain/";
 
 /// Whether the handler of `path` authorizes each object itself.
 fn has_own_authorization(path: &str) -> bool {

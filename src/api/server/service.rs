@@ -336,8 +336,10 @@ impl Service {
             let starting = || Status::new(Reason::ServiceUnavailable, "the node is still starting");
             let images = self.images.get().ok_or_else(starting)?;
             // A transfer can take minutes. It still counts against its user's requests.
-            context.held.seat = None;
-            return images.serve(namespace, rest, incoming).await;
+            let namespace = namespace.to_owned();
+            let rest = rest.to_owned();
+            context.release_seat();
+            return images.serve(&namespace, &rest, incoming).await;
         }
         let Some(resource) = &info.resource else {
             return on_slow(self.route_non_resource(incoming), || context.release_seat()).await;

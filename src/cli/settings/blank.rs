@@ -52,6 +52,7 @@ impl Settings {
             backup: BackupSettings::default(),
             manifests: PathBuf::new(),
             history_max_bytes: 0,
+            pushed_limit_bytes: 0,
             upgrade: Default::default(),
             undo: shoal_actors::settings::UndoSettings::default(),
             api: ApiSettings::default(),

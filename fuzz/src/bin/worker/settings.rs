@@ -68,6 +68,7 @@ pub fn blank() -> NodeSettings {
         backup: Default::default(),
         manifests: PathBuf::new(),
         history_max_bytes: 0,
+        pushed_limit_bytes: 0,
         upgrade: Default::default(),
         undo: Default::default(),
         api: Default::default(),

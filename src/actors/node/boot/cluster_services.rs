@@ -38,6 +38,7 @@ use crate::network::drain::RulesOfFollowers;
 use crate::network::policies::Guards;
 use crate::node::Core;
 use crate::node::restart::Restarts;
+use crate::pushed_images::{self, PushedImages, blobs::BlobStore};
 use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
@@ -102,7 +103,8 @@ impl ClusterServices<'_> {
         let authority_service = self.authority_service(core, body, &identity, &cluster_config, &holds_key, &addresses);
         body.door.open(authority_client.clone(), core.registry.audit().clone());
         let recovery = self.recovery(core, body);
-        let upgrades = self.upgrades(core, body);
+        let images = self.pushed_images(core, body);
+        let upgrades = self.upgrades(core, body, images.clone());
         let members = Members {
             upgrades: upgrades.clone(),
             recovery: recovery.clone(),
@@ -150,12 +152,26 @@ impl ClusterServices<'_> {
         children.extend(kubelet.into_iter().chain([recovery.child()]));
         children.extend(self.feed(core, body).into_iter().chain(self.onlookers(core, body)));
         children.extend(self.service_network(core, &body.mesh, &body.live));
+        children.extend([pushed_images::repair::child(images.clone()), pushed_images::sweep::child(images)]);
         children
     }
 
+    /// Serves pushed images to the API, the agent and other nodes.
+    fn pushed_images(&self, core: &Core, body: &MeshStack) -> Arc<PushedImages> {
+        let blobs = BlobStore::open(&self.settings.data, self.settings.agent.reserves.least_free_disk);
+        let store = core.registry.store().clone();
+        let images = PushedImages::new(body.mesh.clone(), store, core.cache.clone(), blobs, self.world.clone());
+        pushed_images::server::export(&images);
+        let settings = self.settings.live();
+        let limit = Box::new(move || settings.current().pushed_limit_bytes);
+        let _ = core.service.images.set(pushed_images::routes::routes(images.clone(), limit));
+        core.images.use_pushed(images.clone());
+        images
+    }
+
     /// Serves the upgrade commands, and the backup and restore jobs that an upgrade waits for.
-    fn upgrades(&self, core: &Core, body: &MeshStack) -> Arc<UpgradeNode> {
-        let jobs = volume_jobs::export(&body.mesh, self.local_volumes.clone(), self.world.clock.clone());
+    fn upgrades(&self, core: &Core, body: &MeshStack, images: Arc<PushedImages>) -> Arc<UpgradeNode> {
+        let jobs = volume_jobs::export(&body.mesh, self.local_volumes.clone(), self.world.clock.clone(), images);
         let store = core.registry.store().clone();
         let peers = UpgradePeers { mesh: body.mesh.clone(), store, cache: core.cache.clone() };
         let writer = ClusterConfig::new(core.registry.clone());
