@@ -16,7 +16,7 @@ use std::process::ExitCode;
 pub use self::arguments::ImageFlags;
 use self::arguments::PushedCommand;
 pub use self::push::{Pushed, push, run_push};
-pub use self::source::{Engine, Source};
+pub use self::source::{Engine, PushSource};
 use crate::client;
 use crate::failure::Failure;
 

@@ -46,10 +46,10 @@ background+=($!)
 [ "$(download http://127.0.0.1:18000/)" = 'pushed page' ]
 prints response:200 compose logs
 
-"$shoal" dashboard --no-open --port 19780 >link &
+"$shoal" dashboard --no-open --port 19780 >url &
 background+=($!)
 download --output /dev/null http://127.0.0.1:19780/
-download --fail --location --cookie-jar cookies --compressed "$(grep -om1 'http://[^ ]*' link)" | grep -ci '<html'
+download --fail --location --cookie-jar cookies --compressed "$(grep -om1 'http://[^ ]*' url)" | grep -ci '<html'
 
 echo '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}, "data": {"text": "kept"}}' >notes.json
 prints notes plan -f notes.json

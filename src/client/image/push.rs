@@ -17,7 +17,7 @@ use super::arguments::PushFlags;
 use super::manage::{call, explain, join};
 use super::name::{self, TypedName};
 use super::progress::{self, ProgressLine};
-use super::source::Source;
+use super::source::PushSource;
 use super::upload::Uploader;
 use crate::arguments::ClientFlags;
 use crate::client::resources::{items, text};
@@ -45,7 +45,7 @@ pub struct Pushed {
 pub async fn run_push(flags: &PushFlags, data: Option<&str>) -> Result<ExitCode, Failure> {
     let cluster = flags.cluster.with_data(data);
     let namespace = client::load_config(&cluster).await?.default_namespace;
-    let pushed = push(&cluster, &namespace, &Source::find(&flags.source)?, flags.name.as_deref()).await?;
+    let pushed = push(&cluster, &namespace, &PushSource::find(&flags.source)?, flags.name.as_deref()).await?;
     if flags.output.is_json() {
         std::println!("{:#}", serde_json::to_value(&pushed)?);
     } else {
@@ -58,13 +58,13 @@ pub async fn run_push(flags: &PushFlags, data: Option<&str>) -> Result<ExitCode,
 pub async fn push(
     flags: &ClientFlags,
     namespace: &str,
-    source: &Source,
+    source: &PushSource,
     name: Option<&str>,
 ) -> Result<Pushed, Failure> {
     let session = Session::open(flags).await?;
     let (archive, images) = read(source).await?;
     let name = name.or(match source {
-        Source::Local { image, .. } if !name::is_image_id(image) => Some(name::shorten(image)),
+        PushSource::Local { image, .. } if !name::is_image_id(image) => Some(name::shorten(image)),
         _ => None,
     });
     let (name, platforms) = select(&images, name)?;
@@ -85,7 +85,7 @@ pub async fn push(
     }
 }
 
-async fn read(source: &Source) -> Result<(TarIndex, Vec<ArchivedImage>), Failure> {
+async fn read(source: &PushSource) -> Result<(TarIndex, Vec<ArchivedImage>), Failure> {
     let (label, source) = (source.describe(), source.clone());
     let reading = tokio::task::spawn_blocking(move || {
         let archive = TarIndex::new(source.open()?)?;

@@ -62,13 +62,13 @@ impl Engine {
 
 /// Where an image comes from.
 #[derive(Debug, Clone)]
-pub enum Source {
+pub enum PushSource {
     Archive(PathBuf),
     Stdin,
     Local { engine: Engine, image: String },
 }
 
-impl Source {
+impl PushSource {
     /// A file takes precedence over an image of the same name. A directory does not: projects name images after them.
     pub(super) fn find(argument: &str) -> Result<Self, Failure> {
         if argument == "-" {

@@ -1,3 +1,5 @@
+//! Archives in the forms that docker, podman and skopeo write.
+
 use super::*;
 use crate::image::source::spool;
 
