@@ -97,6 +97,12 @@ pub struct Security {
     pub run_as_user: Option<u32>,
     /// Numeric group.
     pub run_as_group: Option<u32>,
+    /// `USER[:GROUP]`, by name or number, in place of the image's `USER`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_user: Option<String>,
+    /// The mount paths of the volumes that get the image's files if they are empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copy_up: Vec<PathBuf>,
     /// Refuse to run as user 0.
     pub run_as_non_root: bool,
     /// `fsGroup` and `supplementalGroups`.

@@ -2,6 +2,7 @@
 //!
 //! This controller writes the condition `WaitingForDependencies`; the workloads' own controllers ask [`holds`].
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,9 +15,11 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId, Timestamp};
 use shoal_plan::select;
-use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
+use shoal_plan::{Controller, Follows, Plan, Snapshot, owner, write};
 
 const AFTER: &str = "shoal.dev/after";
+/// The suffix of an entry that waits only until a pod of the workload runs, ready or not.
+const STARTED: &str = ":started";
 const CONDITION: &str = "WaitingForDependencies";
 /// How long after its creation a workload waits for one that does not exist: manifests are applied in any order.
 const ABSENT_GRACE: Duration = Duration::from_mins(1);
@@ -33,10 +36,13 @@ impl Controller for StartOrder {
     }
 
     fn follows(&self) -> Follows {
-        Follows::Resources(&[id::DEPLOYMENTS, id::STATEFUL_SETS, id::DAEMON_SETS, id::JOBS])
+        Follows::Resources(&[id::DEPLOYMENTS, id::STATEFUL_SETS, id::DAEMON_SETS, id::JOBS, id::REPLICA_SETS, id::PODS])
     }
 
     fn marks(&self, object: &Object, snapshot: &Snapshot) -> Vec<ObjectKey> {
+        if object.key.is(id::PODS) || object.key.is(id::REPLICA_SETS) {
+            return Vec::new();
+        }
         let all = KINDS.iter().flat_map(|(kind, _)| snapshot.list(*kind, Some(&object.key.namespace)));
         all.filter(|one| select::annotation(one, AFTER).is_some()).map(|one| one.key.clone()).collect()
     }
@@ -77,13 +83,18 @@ pub(crate) fn holds(object: &Object) -> bool {
 fn judge(object: &Object, snapshot: &Snapshot, now: Timestamp, plan: &mut Plan) -> (bool, &'static str, String) {
     let (mut pending, mut absent, mut circular) = (Vec::new(), Vec::new(), Vec::new());
     let waiting = waiting_for(object, snapshot);
+    let started = LazyCell::new(|| started_workloads(&object.key.namespace, snapshot));
     for (name, found) in dependencies(object, snapshot) {
         match found {
             None => absent.push(name),
-            Some(other) if is_available(other) => {}
+            Some(other) if is_available(other) || (name.ends_with(STARTED) && started.contains(other.uid())) => {}
             Some(other) if waiting.contains(&other.key) => circular.push(name),
             Some(_) => pending.push(name),
         }
+    }
+    if pending.iter().any(|name| name.ends_with(STARTED)) {
+        // No workload's status shows that an unready pod runs, and polling costs less than reacting to every pod.
+        plan.waits((now.since(workload::created(object)) / 8).clamp(Duration::from_secs(1), Duration::from_secs(30)));
     }
     if !pending.is_empty() {
         (true, "DependencyNotAvailable", format!("Waiting for {}", pending.join(", ")))
@@ -100,7 +111,7 @@ fn judge(object: &Object, snapshot: &Snapshot, now: Timestamp, plan: &mut Plan) 
 
 fn dependencies<'a>(object: &'a Object, snapshot: &'a Snapshot) -> Vec<(&'a str, Option<&'a Object>)> {
     let find = |written: &str| {
-        let (kind, name) = written.split_once('/')?;
+        let (kind, name) = written.strip_suffix(STARTED).unwrap_or(written).split_once('/')?;
         let kind = kind.split('.').next()?.to_lowercase();
         let (resource, _) = KINDS
             .iter()
@@ -111,7 +122,9 @@ fn dependencies<'a>(object: &'a Object, snapshot: &'a Snapshot) -> Vec<(&'a str,
     let entries = names.filter(|name| !name.is_empty()).map(|name| (name, find(name)));
     // One workload has many spellings, and each use of it decodes it.
     let mut seen = BTreeSet::new();
-    entries.filter(|(name, found)| seen.insert(found.map(|found| &found.key).ok_or(*name))).collect()
+    entries
+        .filter(|(name, found)| seen.insert(found.map(|found| (&found.key, name.ends_with(STARTED))).ok_or(*name)))
+        .collect()
 }
 
 /// `object` and those of its direct and indirect dependencies that wait for it. Each workload is read once.
@@ -134,6 +147,21 @@ fn waiting_for<'a>(object: &'a Object, snapshot: &'a Snapshot) -> BTreeSet<&'a O
         open.extend(dependents.remove(next).unwrap_or_default());
     }
     waiting
+}
+
+/// The UIDs of the controllers of the pods that run or have run, and of their own controllers.
+fn started_workloads(namespace: &str, snapshot: &Snapshot) -> BTreeSet<String> {
+    let is_running = |pod: &Object| pod.value().is_ok_and(|pod| text(&pod, "/status/phase") == "Running");
+    let mut started = BTreeSet::new();
+    for pod in snapshot.list(id::PODS, Some(namespace)) {
+        let Some(parent) = owner::controller(pod) else { continue };
+        if !started.contains(&parent.uid) && (pod.is_ended_pod() || is_running(pod)) {
+            started.insert(parent.uid.clone());
+            let grandparent = snapshot.by_uid(&parent.uid).and_then(|parent| owner::controller(parent));
+            started.extend(grandparent.map(|grandparent| grandparent.uid.clone()));
+        }
+    }
+    started
 }
 
 /// A Deployment by its condition, a set when all its pods are available, a Job when it is complete.

@@ -86,3 +86,15 @@ fn changed_contents_restart_a_workload_at_most_once_a_minute() {
         }
     }
 }
+
+#[test]
+fn start_order_with_started_waits_for_a_running_pod_only() {
+    let (mut cluster, web) = TestCluster::with(annotated("Deployment", "web", "after", "deploy/db:started"));
+    cluster.put(manifest("Deployment", "db", json!({ "replicas": 1 })));
+    cluster.after(5);
+    assert_eq!(cluster.condition(&web, "WaitingForDependencies"), "True/DependencyNotAvailable");
+    let pod = cluster.live().remove(0);
+    cluster.patch(&pod, json!({ "status": { "phase": "Running" } }));
+    cluster.after(5);
+    assert_eq!(cluster.condition(&web, "WaitingForDependencies"), "False/DependenciesAvailable");
+}

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use self::facts::{EndpointFacts, ServiceFacts, SliceFacts};
 use shoal_model::{CollectTree as _, ObjectKey, ResourceId};
@@ -26,6 +26,8 @@ pub struct Services {
     slices: OrdMap<(ObjectKey, Arc<str>), Arc<SliceFacts>>,
     /// Cluster addresses, and whose they are.
     addresses: OrdMap<IpAddr, ObjectKey>,
+    /// Each DNS alias with each Service that has it.
+    aliases: OrdSet<(Arc<str>, ObjectKey)>,
 }
 
 /// An endpoint at a port of its service.
@@ -74,6 +76,13 @@ impl Services {
             .flat_map(|(_, slice)| &slice.endpoints);
         let states = own.filter(|one| addresses.contains(&one.address)).map(|one| one.ready && !one.terminating);
         states.reduce(|one, other| one || other)
+    }
+
+    /// The Services of a namespace that have a DNS alias.
+    pub fn with_alias(&self, namespace: &str, alias: &str) -> Vec<&ObjectKey> {
+        let from = (Arc::<str>::from(alias), ObjectKey::new(SERVICES, namespace, ""));
+        let all = self.aliases.range((Bound::Included(from), Bound::Unbounded));
+        all.take_while(|(name, key)| **name == *alias && *key.namespace == *namespace).map(|(_, key)| key).collect()
     }
 
     /// Whose cluster address it is.

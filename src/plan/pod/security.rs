@@ -1,5 +1,8 @@
 //! Users and privileges of a container: its own security context over the pod's.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
 use super::containers;
@@ -8,6 +11,10 @@ pub use shoal_node::pod::{BlockDevice, DEFAULT_APPARMOR, Security};
 
 /// Before a container's name: the annotation that named its profile before there was a field.
 const APPARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
+/// Before a container's name: the annotation that replaces the `USER` of its image.
+const USER_ANNOTATION: &str = "user.shoal.dev/";
+/// The annotation that lists the volumes to fill from the image.
+const COPY_UP_ANNOTATION: &str = "shoal.dev/copy-from-image";
 
 /// The rules of one container. `seccomp_default` is for containers that say nothing about seccomp.
 pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
@@ -23,6 +30,8 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
     Security {
         run_as_user: own.run_as_user.or(outer.run_as_user).and_then(id),
         run_as_group: own.run_as_group.or(outer.run_as_group).and_then(id),
+        image_user: pod_annotation(pod, &format!("{USER_ANNOTATION}{}", container.name)).map(str::to_owned),
+        copy_up: copy_up_paths(pod, container),
         run_as_non_root: own.run_as_non_root.or(outer.run_as_non_root) == Some(true),
         supplemental_groups: groups.filter_map(id).collect(),
         strict_groups: outer.supplemental_groups_policy.as_deref() == Some("Strict"),
@@ -39,6 +48,22 @@ pub fn of(pod: &Pod, container: &Container, seccomp_default: bool) -> Security {
         block_devices: Vec::new(),
         sysctls: sysctls.into_iter().map(|one| (one.name, one.value)).collect_tree(),
     }
+}
+
+/// The node writes as root, so host paths are never filled.
+fn copy_up_paths(pod: &Pod, container: &Container) -> Vec<PathBuf> {
+    let Some(listed) = pod_annotation(pod, COPY_UP_ANNOTATION) else { return Vec::new() };
+    let listed: BTreeSet<&str> = listed.split(',').map(str::trim).collect_tree();
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let volumes = volumes.filter(|volume| volume.persistent_volume_claim.is_some() || volume.empty_dir.is_some());
+    let names: BTreeSet<&str> =
+        volumes.map(|volume| volume.name.as_str()).filter(|name| listed.contains(name)).collect_tree();
+    let mounts = container.volume_mounts.iter().flatten().filter(|mount| names.contains(mount.name.as_str()));
+    mounts.map(|mount| PathBuf::from(&mount.mount_path)).collect()
+}
+
+fn pod_annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
+    pod.metadata.annotations.as_ref()?.get(key).map(String::as_str).filter(|value| !value.is_empty())
 }
 
 /// The profile of the node's own that holds a container, by its path below the node's directory of them (`Localhost`).
@@ -193,6 +218,27 @@ mod tests {
         assert_eq!(first(&["net.ipv4.tcp_syncookies", "kernel.msgmax"], &[]).as_deref(), Some("kernel.msgmax"));
         assert_eq!(first(&["kernel.msgmax", "net.core.somaxconn"], &["kernel.msg*", "net.core.somaxconn"]), None);
         assert_eq!(first(&["net.core.somaxconn2"], &["net.core.somaxconn"]).as_deref(), Some("net.core.somaxconn2"));
+    }
+
+    #[test]
+    fn annotations_name_the_user_and_the_volumes_to_fill() {
+        let mounts = ["data", "host", "other"].map(|name| json!({ "name": name, "mountPath": format!("/{name}") }));
+        let pod = json!({
+            "metadata": { "annotations": { "user.shoal.dev/a": "web:data", COPY_UP_ANNOTATION: "host, data" } },
+            "spec": {
+                "containers": [{ "name": "a", "volumeMounts": mounts }, { "name": "b" }],
+                "volumes": [
+                    { "name": "data", "persistentVolumeClaim": { "claimName": "data" } },
+                    { "name": "host", "hostPath": { "path": "/srv" } },
+                    { "name": "other", "emptyDir": {} },
+                ],
+            },
+        });
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let security = |index: usize| of(&pod, &pod.spec.as_ref().unwrap().containers[index], false);
+        assert_eq!(security(0).image_user.as_deref(), Some("web:data"));
+        assert_eq!(security(0).copy_up, [PathBuf::from("/data")]);
+        assert_eq!(security(1).image_user, None);
     }
 
     #[test]

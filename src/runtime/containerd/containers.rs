@@ -184,7 +184,10 @@ async fn with_image_volumes(
     let config = image.config.clone();
     let layers = layers(mounts);
     let directory = directory.to_owned();
-    let add = move || oci::volumes::add(&mut spec.mounts, &config, &layers, &directory).map(|()| spec);
+    let add = move || {
+        oci::volumes::fill(&spec.mounts, &spec.security.copy_up, &layers, &directory)?;
+        oci::volumes::add(&mut spec.mounts, &config, &layers, &directory).map(|()| spec)
+    };
     spawn_blocking(add).await.map_err(|error| Error::System(error.to_string()))?
 }
 

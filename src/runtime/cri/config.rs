@@ -184,14 +184,17 @@ fn security_context(
 
 /// The user's ID, or else its name. The node cannot read the image's `/etc/passwd`, so a name may be root.
 fn user(spec: &ContainerSpec, image: &Image) -> Result<(Option<u32>, String), Error> {
-    let of_image = if image.user.is_empty() { Some(0) } else { image.user.parse().ok() };
+    let name = spec.security.image_user.as_ref().unwrap_or(&image.user);
+    if spec.security.image_user.is_some() && spec.security.run_as_user.is_none() && name.contains(':') {
+        return Err(Error::Config(format!("a CRI runtime cannot look up the group of {name}; set runAsGroup")));
+    }
+    let of_image = if name.is_empty() { Some(0) } else { name.parse().ok() };
     match (spec.security.run_as_user.or(of_image), spec.security.run_as_non_root) {
         (Some(0), true) => Err(Error::Config(oci::runs_as_root(spec))),
         (None, true) => Err(Error::Config(format!(
-            "container has runAsNonRoot and image has non-numeric user ({}), cannot verify user is non-root",
-            image.user
+            "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root"
         ))),
-        (None, false) => Ok((None, image.user.clone())),
+        (None, false) => Ok((None, name.clone())),
         (uid, _) => Ok((uid, String::new())),
     }
 }

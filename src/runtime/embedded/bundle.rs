@@ -30,6 +30,7 @@ pub(super) fn prepare(
     let name = name_of(&spec.id);
     let (directory, scratch) = pod.paths(&name);
     let mut staged = spec.clone();
+    oci::volumes::fill(&spec.mounts, &spec.security.copy_up, &paths, &scratch.join(IMAGE_VOLUMES))?;
     oci::volumes::add(&mut staged.mounts, image, &paths, &scratch.join(IMAGE_VOLUMES))?;
     let destinations = Destinations::resolve_mounts(&mut staged.mounts, &paths);
     super::devices::prepare(&mut staged, &user, &destinations, (&directory, &scratch))?;

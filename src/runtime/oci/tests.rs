@@ -265,6 +265,9 @@ fn users_are_found_in_the_image_by_the_rules_of_kubernetes() {
     check("7:8", None, None, (7, 8, &[8]));
     check("web:data", Some(5), None, (5, 0, &[0]));
     check("web", Some(101), Some(9), (101, 9, &[9, 200]));
+    let named = Security { image_user: Some("web:data".to_owned()), ..Security::default() };
+    assert_eq!(database.resolve("7:8", &named).map(|user| (user.uid, user.gid)).unwrap(), (101, 200));
+    assert_eq!(database.resolve("", &Security { run_as_user: Some(5), ..named }).unwrap().uid, 5);
     assert!(database.resolve("nobody", &Security::default()).is_err());
 
     // The kernel reads it as "stay who you are", which is root.

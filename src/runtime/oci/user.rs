@@ -45,6 +45,7 @@ impl Database {
 
     /// Who `security` and the image's `USER` ask for.
     pub fn resolve(&self, image_user: &str, security: &Security) -> Result<User, Error> {
+        let image_user = security.image_user.as_deref().unwrap_or(image_user);
         let (name, group) = image_user.split_once(':').map_or((image_user, None), |(u, g)| (u, Some(g)));
         let asked = security.run_as_user.map(|uid| uid.to_string());
         let name = asked.as_deref().unwrap_or(if name.is_empty() { "0" } else { name });

@@ -2,6 +2,8 @@
 //!
 //! The directory lasts as long as the container, and stays writable under `readOnlyRootFilesystem`.
 
+mod copy_up;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -46,6 +48,30 @@ pub fn add(mounts: &mut Vec<Mount>, image: &ImageConfig, layers: &[PathBuf], dir
     if mounts.len() > count {
         // Outermost first, by the paths that the mounts really cover.
         mounts.shared_sort_by_key(|mount| resolve(stack, &mount.destination).components().count());
+    }
+    Ok(())
+}
+
+/// Gives each empty, writable volume that is mounted at one of `paths` the files, owner and mode that the image has there,
+/// as Docker does. `directory` is for temporary files.
+pub fn fill(mounts: &[Mount], paths: &[PathBuf], layers: &[PathBuf], directory: &Path) -> Result<(), Error> {
+    let stack = LayerStack(layers);
+    let fill_one = |mount: &Mount| -> io::Result<()> {
+        let path = resolve(stack, &mount.destination);
+        if !stack.find(&path)?.is_some_and(|found| found.metadata.is_dir()) || !copy_up::is_needed(&mount.source)? {
+            return Ok(());
+        }
+        // Merging the layers works by path, which is safe only in a directory that no container can change.
+        let merged = directory.join("merged");
+        let copied = populate(stack, &path, directory, &merged).and_then(|_| copy_up::install(&merged, &mount.source));
+        copied.and(directory::remove(&merged))
+    };
+    for mount in mounts.iter().filter(|mount| !mount.read_only && paths.contains(&mount.destination)) {
+        // Two spellings of one path must not extend the request to another volume.
+        if mounts.iter().filter(|other| other.destination == mount.destination).count() == 1 {
+            let path = mount.destination.display();
+            fill_one(mount).map_err(|error| Error::Create(format!("failed to fill {path} from the image: {error}")))?;
+        }
     }
     Ok(())
 }

@@ -11,11 +11,14 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::storage::{VolumeFacts, local, volumes};
-use shoal_plan::{Command, Snapshot, owner};
+use shoal_plan::{Command, Snapshot, owner, select};
 use shoal_procedure::volume_move::coordinator::{MoveNodeState, StopClearance};
 use shoal_procedure::volume_move::record::{
     FORMAT_VERSION, MAX_VOLUMES, MovePhase, MoveRecord, MoveRequest, MovedVolume,
 };
+
+/// The annotation of a PersistentVolumeClaim whose volume must stay on its node.
+const PINNED: &str = "local.shoal.dev/pinned";
 
 /// Acts on the request of a volume that is in no move. Returns no command while the request has to wait.
 pub(super) fn plan(
@@ -63,6 +66,8 @@ pub(super) fn volume_obstacle(volume: &Object, snapshot: &Snapshot) -> Option<St
     } else if volume.is_terminating() || claim.map_or(is_doomed(&facts), |claim| claim.is_terminating()) {
         // Stopping the pods would let the deletion of the claim finish.
         Some(format!("volume {name} or its claim is being deleted"))
+    } else if claim.is_some_and(|claim| select::annotation(claim, PINNED) == Some("true")) {
+        Some(format!("the claim of volume {name} has the annotation {PINNED}: its pods need other data of the node"))
     } else if local::state(volume) != Some(local::PROVISIONED) {
         Some(format!("volume {name} is not provisioned yet"))
     } else {

@@ -275,3 +275,13 @@ fn drain_preflight_counts_the_capacity_that_earlier_moves_take() {
     let found = obstacles("a", &cluster(&["x", "y", "z"], &pods).snapshot).volumes;
     assert!(found.len() == 1 && found["z (claim default/z)"].contains("fits on no other node"), "{found:?}");
 }
+
+#[test]
+fn move_is_refused_for_a_pinned_claim() {
+    let mut cluster = cluster(&["x", "y"], &[user("p", &["x", "y"])]);
+    let claim = ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, "default", "y");
+    cluster.edit(&claim, |claim| claim["metadata"]["annotations"]["local.shoal.dev/pinned"] = "true".into());
+    request(&mut cluster, "x", Some("b"));
+    let (state, _, detail) = state(&cluster, "x");
+    assert!(state == MoveState::Failed && detail.contains("local.shoal.dev/pinned"), "{detail}");
+}

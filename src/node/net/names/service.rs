@@ -53,7 +53,10 @@ pub(super) fn resolve(zone: &DnsZone, domain: &str, name: &str, kind: RecordKind
             records(target.as_slice(), kind, || format!("{pod}.{namespace}.pod.{domain}"))
         }
         (["svc", namespace, service, rest @ ..], _) => {
-            resolve_service(zone, domain, &ObjectKey::new(SERVICES, namespace, service), rest, kind)
+            match resolve_service(zone, domain, &ObjectKey::new(SERVICES, namespace, service), rest, kind) {
+                Known::Absent => resolve_alias(zone, domain, namespace, relative, kind),
+                known => known,
+            }
         }
         _ => Known::Absent,
     }
@@ -72,6 +75,21 @@ fn resolve_service(zone: &DnsZone, domain: &str, key: &ObjectKey, labels: &[&str
         selector.cluster_ip_targets(service)
     };
     records(&targets, kind, || service_name(key, domain))
+}
+
+/// Merges the records of all Services with an alias. `relative` is `ALIAS.NAMESPACE.svc.`, and the alias may have dots.
+fn resolve_alias(zone: &DnsZone, domain: &str, namespace: &str, relative: &str, kind: RecordKind) -> Known {
+    let alias = relative.rsplitn(4, '.').nth(3).unwrap_or_default();
+    let mut merged: Option<Vec<NameRecord>> = None;
+    for key in zone.services.with_alias(namespace, alias) {
+        // An alias does not stand in for a Service that exists and has no endpoints.
+        if zone.services.get(&ObjectKey::new(SERVICES, namespace, alias)).is_none()
+            && let Known::Records(records) = resolve_service(zone, domain, key, &[], kind)
+        {
+            merged.get_or_insert_default().extend(records);
+        }
+    }
+    merged.map_or(Known::Absent, Known::Records)
 }
 
 fn resolve_external_name(target: &str, kind: RecordKind) -> Known {

@@ -42,7 +42,13 @@ impl Services {
                 self.addresses.remove(address);
             }
         }
+        for alias in previous.iter().flat_map(|previous| &previous.aliases) {
+            self.aliases.remove(&(Arc::clone(alias), key.clone()));
+        }
         let Some(facts) = facts else { return };
+        for alias in &facts.aliases {
+            self.aliases.insert((Arc::clone(alias), key.clone()));
+        }
         for address in &facts.addresses {
             self.addresses.insert(*address, key.clone());
         }

@@ -21,6 +21,9 @@ pub struct ServiceFacts {
     pub headless: bool,
     /// The name elsewhere that it stands for.
     pub external_name: Option<Arc<str>>,
+    /// Further DNS names within its namespace, in lower case.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<Arc<str>>,
     /// The ports of an `ExternalName` Service, each with its target port. Only the built-in proxy uses them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub external_ports: Vec<(PortFacts, u16)>,

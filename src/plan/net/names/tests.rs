@@ -13,8 +13,9 @@ const DOMAIN: &str = "cluster.local";
 fn put(snapshot: &mut Snapshot, kind: ResourceId, path: &str, mut body: Value) -> Arc<Object> {
     let (namespace, name) = path.split_once('/').unwrap();
     let service = name.split('.').next();
-    body["metadata"] =
-        json!({ "name": name, "namespace": namespace, "labels": { "kubernetes.io/service-name": service } });
+    body["metadata"]["name"] = json!(name);
+    body["metadata"]["namespace"] = json!(namespace);
+    body["metadata"]["labels"] = json!({ "kubernetes.io/service-name": service });
     let object = Arc::new(Object::read(ObjectKey::new(kind, namespace, name), Revision(1), body.to_string().into()));
     assert!(object.is_readable(), "{body}");
     snapshot.put(Arc::clone(&object));
@@ -263,4 +264,26 @@ fn invalid_entries_are_reported_with_their_line_and_cause() {
         assert!(matches!(&*invalid, [entry] if entry.reason.starts_with(reason)), "{text}: {invalid:?}");
         assert!(config.hosts.exact.is_empty(), "an invalid line is left out as a whole");
     }
+}
+
+#[test]
+fn dns_aliases_resolve_in_their_namespace_and_hide_no_service() {
+    let mut snapshot = shop();
+    let mut annotate = |path: &str, address: &str, aliases: &str| {
+        let metadata = json!({ "annotations": { "shoal.dev/dns-aliases": aliases } });
+        put(&mut snapshot, id::SERVICES, path, json!({ "metadata": metadata, "spec": { "clusterIP": address } }));
+        zone_of(&snapshot)
+    };
+    annotate("shop/portless", "None", "both");
+    let table = [
+        ("my_db.shop.svc.@", V4, "10.96.0.7"),
+        ("my_db.shop.svc.@", V6, ""),
+        ("a.example.shop.svc.@", V4, "10.96.0.7"),
+        ("both.shop.svc.@", V4, "10.96.0.7, 10.244.2.1"),
+        ("my_db.empty.svc.@", V4, "NXDOMAIN"),
+        ("db.shop.svc.@", V4, "10.96.0.9"),
+        ("unready.shop.svc.@", V4, "NXDOMAIN"),
+    ];
+    check(&annotate("shop/a", "10.96.0.7", "My_DB, a.example,both,db,unready"), &table);
+    check(&annotate("shop/a", "10.96.0.7", ""), &[("my_db.shop.svc.@", V4, "NXDOMAIN")]);
 }

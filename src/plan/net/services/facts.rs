@@ -19,6 +19,10 @@ pub use shoal_node::net::services::facts::{EndpointFacts, PortFacts, ServiceFact
 const STICKY_SECONDS: u32 = 10_800;
 /// The annotation that stands in for an empty `loadBalancerSourceRanges`.
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+/// The annotation with further DNS names of a Service, separated by commas.
+const DNS_ALIASES: &str = "shoal.dev/dns-aliases";
+/// Every node indexes the aliases of every Service.
+const MAX_ALIASES: usize = 64;
 /// The label that hands a Service to another service proxy.
 const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 /// The label of EndpointSlices that service proxies ignore.
@@ -47,6 +51,7 @@ pub fn read_service(object: &Object) -> Option<ServiceFacts> {
         addresses: cluster_addresses(&spec),
         headless: spec.cluster_ip.as_deref() == Some("None"),
         external_name: None,
+        aliases: aliases(object).map(|alias| alias.to_ascii_lowercase().into()).collect(),
         external_ports: Vec::new(),
         external: spec.external_ips.iter().flatten().filter_map(|ip| outside(ip)).collect(),
         balancer: led.filter_map(outside).collect(),
@@ -60,6 +65,11 @@ pub fn read_service(object: &Object) -> Option<ServiceFacts> {
         proxy,
         ports: spec.ports.iter().flatten().filter_map(port).collect(),
     })
+}
+
+fn aliases(object: &Object) -> impl Iterator<Item = &str> {
+    let entries = select::annotation(object, DNS_ALIASES).unwrap_or_default().split(',').map(str::trim);
+    entries.filter(|alias| (1..=253).contains(&alias.len())).take(MAX_ALIASES)
 }
 
 fn source_ranges(object: &Object, spec: &ServiceSpec) -> Vec<Cidr> {

@@ -78,3 +78,33 @@ fn a_volume_never_hides_persistent_or_existing_data() {
     check(&["/data/used"], Some(("/data", true)), &["/data"]);
     check(&["/data/new"], Some(("/data", true)), &["/data", "/data/new"]);
 }
+
+#[test]
+fn copy_up_fills_an_empty_volume_and_finishes_after_a_crash() {
+    let partial = format!("{}/a", copy_up::PARTIAL);
+    let complete = format!("{}/b", copy_up::COMPLETE);
+    for (before, names, content, owner) in [
+        (vec![], "a b link sub", "upper/data/a", 7),
+        (vec![partial.as_str()], "a b link sub", "upper/data/a", 7),
+        (vec![partial.as_str(), "a"], "a b link sub", "old", 7),
+        (vec![complete.as_str(), "a"], "a b", "old", 7),
+        (vec!["a"], "a", "old", 0),
+    ] {
+        let root = fixture();
+        let at = |path: &str| root.path().join(path);
+        fs::remove_dir_all(at("pod/used")).unwrap();
+        for file in before.iter().map(|file| at("pod").join(file)) {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, "old").unwrap();
+        }
+        let mounts = mounts(root.path(), &[], Some(("/data", false)));
+        fill(&mounts, &["/data".into()], &[at("upper"), at("lower")], &at("volumes")).unwrap();
+        let entries = fs::read_dir(at("pod")).unwrap();
+        let mut found: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        found.sort();
+        assert_eq!(found.join(" "), names, "{before:?}");
+        assert_eq!(fs::read_to_string(at("pod/a")).unwrap(), content, "{before:?}");
+        assert_eq!(fs::metadata(at("pod")).unwrap().uid(), owner, "{before:?}");
+        assert_eq!(at("pod/sub/seed").is_file() && at("pod/link").is_symlink(), names.contains("sub"));
+    }
+}
