@@ -13,7 +13,6 @@ use shoal_store::{Expect, Op, OpAction, Record, Store, Txn};
 use shoal_view::Stored as _;
 
 const RESOURCE: ResourceId = ResourceId::new("", image_catalog::RESOURCE);
-const NAME: &str = "catalog";
 
 /// A catalog and the version of its record.
 #[derive(Debug, Clone)]
@@ -27,7 +26,7 @@ impl StoredCatalog {
     /// The catalog of an existing namespace. It is empty if the record is of an earlier namespace of that name.
     pub fn read(store: &Store, namespace: &str) -> Result<Self, Status> {
         let owner = current_owner(store, namespace)?.ok_or_else(|| Status::not_found("", "namespaces", namespace))?;
-        let record = store.get(&ObjectKey::new(RESOURCE, namespace, NAME));
+        let record = store.get(&record_key(namespace));
         let stored = record.as_deref().map(Self::decode).transpose()?;
         let revision = record.map(|record| record.modified);
         let current = stored.filter(|stored| stored.catalog.owner == owner);
@@ -49,11 +48,11 @@ impl StoredCatalog {
     /// Stores the catalog, or deletes the record if it has no images. Returns false if the record has changed.
     pub async fn write(&self, store: &Store) -> Result<bool, Status> {
         let namespace = &self.catalog.owner.namespace;
-        let key = ObjectKey::new(RESOURCE, namespace, NAME);
+        let key = record_key(namespace);
         let action = if self.catalog.images.is_empty() {
             OpAction::Delete
         } else {
-            let object = json!({ "metadata": { "name": NAME, "namespace": namespace }, "catalog": self.catalog });
+            let object = json!({ "metadata": { "name": namespace }, "catalog": self.catalog });
             encode(&key.resource, &object).map_err(|error| Status::internal(error.to_string()))?.into_action()
         };
         let expect = self.revision.map_or(Expect::Absent, Expect::Revision);
@@ -78,6 +77,11 @@ impl StoredCatalog {
 /// All catalogs.
 pub fn scope() -> Scope {
     Scope::resource(RESOURCE, None)
+}
+
+/// The record is cluster-scoped. The namespace controller could not delete it, and would wait for it forever.
+fn record_key(namespace: &str) -> ObjectKey {
+    ObjectKey::new(RESOURCE, "", namespace)
 }
 
 fn current_owner(store: &Store, namespace: &str) -> Result<Option<ImageOwner>, Status> {

@@ -26,8 +26,8 @@ use shoal_model::json_text;
 use shoal_procedure::image_catalog::{ALL_NAMESPACES, BlobRef, ImageCatalog, PREFIX, PushedReference};
 
 /// The audit annotation that names the image of a push or of a change of sharing.
-const AUDIT_IMAGE: &str = "shoal.dev/pushed-image";
-const AUDIT_SHARED_WITH: &str = "shoal.dev/shared-with";
+const AUDIT_IMAGE: &str = "audit.shoal.dev/pushed-image";
+const AUDIT_SHARED_WITH: &str = "audit.shoal.dev/shared-with";
 const MAX_SHARED_WITH: usize = 256;
 const DOWNLOAD_CHUNK_BYTES: usize = 256 << 10;
 /// How long a rejected upload is still read. A client that is cut off while it sends does not see the response.

@@ -84,13 +84,6 @@ pub struct ClusterServices<'a> {
     pub restarts: Restarts,
 }
 
-fn serve_reports(core: &Core, body: &MeshStack, node: &str) {
-    core.service.node_name.get_or_init(|| node.to_owned());
-    crate::cluster::node_reports::serve(&body.mesh, &core.registry);
-    let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
-    core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
-}
-
 impl ClusterServices<'_> {
     /// The children; the doors to the cluster are open when this returns.
     pub fn children(&self, core: &Core, body: &MeshStack) -> Vec<Child> {
@@ -119,9 +112,7 @@ impl ClusterServices<'_> {
             settings: self.settings.live(),
             world: self.world.clone(),
         };
-        let _ = core.service.cluster.set(members.shared());
-        serve_reports(core, body, &self.settings.name);
-        self.start_telemetry(core, body);
+        self.serve_reports(core, body, members);
         let keys = self.key_ring(body, &identity);
         let quorum_controller = self.quorum_controller(core, body, &cluster_config, Arc::new(keys.clone()), holds_key);
         let repair = KeyRepair { keys, store: store.clone(), leader_state: quorum_controller.leader_state.clone() };
@@ -154,6 +145,16 @@ impl ClusterServices<'_> {
         children.extend(self.service_network(core, &body.mesh, &body.live));
         children.extend([pushed_images::repair::child(images.clone()), pushed_images::sweep::child(images)]);
         children
+    }
+
+    /// Serves the cluster's own API paths, and this node's reports and metrics.
+    fn serve_reports(&self, core: &Core, body: &MeshStack, members: Members) {
+        let _ = core.service.cluster.set(members.shared());
+        core.service.node_name.get_or_init(|| self.settings.name.clone());
+        crate::cluster::node_reports::serve(&body.mesh, &core.registry);
+        let counts = NetworkMetrics { mesh: body.mesh.clone(), endpoint: body.endpoint.clone() };
+        core.service.metrics.extend(|registry| registry.register_collector(Box::new(counts)));
+        self.start_telemetry(core, body);
     }
 
     /// Serves pushed images to the API, the agent and other nodes.
