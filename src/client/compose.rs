@@ -47,11 +47,14 @@ async fn down(flags: &ComposeFlags, options: &ComposeDownFlags) -> Result<(), Fa
         eprintln!("No objects of project {name} found in {} namespace.", deployed.session.namespace);
     }
     // As in Docker Compose, a volume survives -v if the file no longer uses it or now declares it external.
-    let project = project.filter(|_| options.volumes);
-    let declared =
-        project.map(|project| translate(&project, &local::read_facts(&project, &deployed.session.namespace)));
+    let mut declared = None;
+    if let Some(project) = project.filter(|_| options.volumes) {
+        let mut facts = local::read_facts(&project, &deployed.session.namespace);
+        facts.claims.extend(deployed.claim_names().await?);
+        declared = Some(local::into_objects(translate(&project, &facts))?);
+    }
     objects.retain(|object| {
-        let is_declared = declared.as_ref().is_none_or(|declared| deployed::is_among(object, &declared.objects));
+        let is_declared = declared.as_ref().is_none_or(|declared| deployed::is_among(object, declared));
         let is_deleted = text(object, "/kind") != CLAIM || (options.volumes && is_declared);
         if !is_deleted {
             println!("persistentvolumeclaim/{} kept", text(object, "/metadata/name"));

@@ -40,6 +40,9 @@ fn compose_project_keeps_its_data_through_updates_and_down() {
     };
     let remaining = || node.kubectl(&["get", "pvc,deployments,jobs,pods", "-o", "name"]);
 
+    assert!(compose("up").unwrap_err().contains("variable MIGRATION is not set"));
+    assert_eq!(remaining(), "");
+
     set_migration("touch /data/first");
     compose("up -d").unwrap();
     let again = compose("up").unwrap();

@@ -12,7 +12,7 @@ use super::local::{entries, service};
 use crate::arguments::ClientFlags;
 use crate::client::{JSON, Session};
 use crate::failure::Failure;
-use crate::image::{self, Engine, Source};
+use crate::image::{self, Engine, PushSource};
 use shoal_compose::project::Project;
 use shoal_compose::translate::{built_image, object_name};
 use shoal_document::pointer::{at, is_true, list, text};
@@ -51,7 +51,7 @@ pub async fn build_and_push(
         let users: Vec<_> = services.iter().filter(|user| built_by(project, user) == Some(name)).collect();
         if !users.is_empty() {
             let tag = local_tag(project, name);
-            let source = Source::Local { engine, image: tag.clone() };
+            let source = PushSource::Local { engine, image: tag.clone() };
             let pushed = image::push(flags, &session.namespace, &source, Some(&tag)).await;
             let pushed = pushed.map_err(|failure| failure.context(&format!("service {name}")))?;
             let pinned = format!("{}@{}", pushed.reference, pushed.digest);

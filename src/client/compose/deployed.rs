@@ -71,6 +71,11 @@ impl DeployedProject {
         Ok(objects)
     }
 
+    /// The PersistentVolumeClaims of the namespace, whichever project they belong to.
+    pub async fn claim_names(&self) -> Result<Vec<String>, Failure> {
+        Ok(self.list(CLAIM, "").await?.iter().map(|claim| text(claim, "/metadata/name").to_owned()).collect())
+    }
+
     /// Reads an object. Fails if it exists and is not the project's.
     pub async fn find_own(&self, target: &ApplyTarget) -> Result<Option<Value>, Failure> {
         let live = self.session.find(&target.path).await?;

@@ -16,7 +16,12 @@ use crate::client::{JSON, warnings};
 use crate::failure::Failure;
 use shoal_compose::project::Project;
 use shoal_compose::translate::{DIGEST_ANNOTATION, object_name, translate};
-use shoal_document::pointer::{at, list, number, set, text};
+use shoal_document::pointer::{at, list, set, text};
+use shoal_model::Quantity;
+
+/// A container without a healthcheck is ready at once, even if it is about to exit. It is checked again after this time.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+const CLAIM_SIZE: &str = "/spec/resources/requests/storage";
 
 /// The services that a run may change, by their [`object_name`].
 struct ServiceScope {
@@ -28,6 +33,10 @@ struct ServiceScope {
 
 pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), Failure> {
     let project = local::load(flags, &options.services)?;
+    // Docker Compose only warns. On a cluster, a forgotten .env would roll out empty passwords.
+    if let Some(unset) = project.unset_variables.first() {
+        return Err(Failure::new(format!("nothing was changed: {unset}")));
+    }
     let services = select_services(&project, &options.services, options.no_deps);
     if services.is_empty() {
         return Err(Failure::new("the project has no enabled service; name a service, or pass --profile"));
@@ -37,8 +46,7 @@ pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), F
     let live = deployed.list_objects(&[]).await?;
 
     let mut facts = local::read_facts(&project, &deployed.session.namespace);
-    let claims = deployed.list(CLAIM, "").await?;
-    facts.claims.extend(claims.iter().map(|claim| text(claim, "/metadata/name").to_owned()));
+    facts.claims.extend(deployed.claim_names().await?);
     facts.images = builder::previous_images(&project, &facts.namespace, &live);
     let translation = translate(&project, &facts);
     local::print_warnings(&translation.warnings);
@@ -115,8 +123,10 @@ fn select_services(project: &Project, named: &[String], no_deps: bool) -> Vec<St
 /// Checks ownership, permissions, validation and admission by a dry run.
 async fn validate(deployed: &DeployedProject, object: &Value) -> Result<(), Failure> {
     let target = deployed.target(object)?;
-    if !deployed.find_own(&target).await?.is_some_and(|live| needs_replacement(&live, object)) {
-        return target.apply(&deployed.session, object, "force=true&dryRun=All").await.map(drop);
+    let live = deployed.find_own(&target).await?;
+    if !live.as_ref().is_some_and(|live| needs_replacement(live, object)) {
+        let object = keep_size(object, live.as_ref());
+        return target.apply(&deployed.session, &object, "force=true&dryRun=All").await.map(drop);
     }
     // Under its own name, the replacement would be rejected for changing an immutable field.
     let mut renamed = object.clone();
@@ -135,50 +145,76 @@ async fn validate(deployed: &DeployedProject, object: &Value) -> Result<(), Fail
 /// Applies each workload after its dependencies are ready. `shoal.dev/after` alone would not order an update.
 async fn roll_out(deployed: &DeployedProject, objects: &[Value], timeout: Duration) -> Result<(), Failure> {
     let (independent, dependent): (Vec<_>, Vec<_>) = objects.iter().partition(|object| after(object).is_empty());
-    let mut started: Vec<&Value> = Vec::new();
+    let mut started: Vec<Value> = Vec::new();
+    let mut has_changed = false;
     for object in independent.into_iter().chain(dependent) {
         let name = reference(object);
         // An entry with the suffix `:started` matches nothing, and needs no wait.
         let is_awaited = |other: &&Value| after(object).split(',').any(|entry| entry == reference(other));
-        let awaited: Vec<_> = started.iter().copied().filter(is_awaited).collect();
+        let awaited: Vec<_> = started.iter().filter(is_awaited).cloned().collect();
         let waited = wait_until_ready(deployed, &awaited, timeout).await;
         waited.map_err(|failure| failure.context(&format!("stopped before {name}")))?;
-        apply(deployed, object, timeout)
-            .await
-            .map_err(|failure| failure.context(&format!("failed to apply {name}")))?;
+        let result = apply(deployed, object, timeout).await;
+        let (outcome, applied) = result.map_err(|failure| failure.context(&format!("failed to apply {name}")))?;
         if is_workload(object) {
-            started.push(object);
+            has_changed |= outcome != "unchanged";
+            started.push(applied);
         }
+    }
+    if has_changed {
+        wait_until_ready(deployed, &started, timeout).await?;
+        tokio::time::sleep(SETTLE_TIME).await;
     }
     wait_until_ready(deployed, &started, timeout).await
 }
 
-async fn apply(deployed: &DeployedProject, object: &Value, timeout: Duration) -> Result<(), Failure> {
+/// Returns the outcome in kubectl's words, and the stored object.
+async fn apply(
+    deployed: &DeployedProject,
+    object: &Value,
+    timeout: Duration,
+) -> Result<(&'static str, Value), Failure> {
     let target = deployed.target(object)?;
     // The owner is checked again, because a build can take minutes.
-    if let Some(live) = deployed.find_own(&target).await?.filter(|live| needs_replacement(live, object)) {
-        deployed.delete(&[&live], timeout).await?;
+    let live = deployed.find_own(&target).await?;
+    if let Some(live) = live.as_ref().filter(|live| needs_replacement(live, object)) {
+        deployed.delete(&[live], timeout).await?;
     }
-    let (outcome, _) = target.apply(&deployed.session, object, "force=true").await?;
+    let (outcome, applied) = target.apply(&deployed.session, &keep_size(object, live.as_ref()), "force=true").await?;
     println!("{} {outcome}", target.resource.qualified(&target.name));
-    Ok(())
+    Ok((outcome, applied))
 }
 
-async fn wait_until_ready(deployed: &DeployedProject, workloads: &[&Value], timeout: Duration) -> Result<(), Failure> {
+/// `workloads` are the objects as the server stored them.
+async fn wait_until_ready(deployed: &DeployedProject, workloads: &[Value], timeout: Duration) -> Result<(), Failure> {
     let targets = workloads.iter().map(|workload| deployed.target(workload)).collect::<Result<Vec<_>, _>>()?;
     wait::until_ready(&deployed.session, &targets, timeout).await?;
-    // `until_ready` only warns of a Job that is still running.
-    for job in targets.iter().filter(|target| target.resource.kind == "Job") {
-        let live = deployed.session.get(&job.path, JSON).await?;
-        if !has_condition(&live, "Complete") {
-            let active = number(&live, "/status/active");
+    for (target, applied) in targets.iter().zip(workloads) {
+        let name = reference(applied);
+        let live = deployed.session.get(&target.path, JSON).await?;
+        if at(&live, "/spec/template/spec") != at(applied, "/spec/template/spec") {
+            return Err(Failure::new(format!("{name} was rolled back or changed; see `shoal describe {name}`")));
+        }
+        // `until_ready` only warns of a Job that is still running.
+        if target.resource.kind == "Job" && !has_condition(&live, "Complete") {
             return Err(Failure::new(format!(
-                "job/{} has not completed (active pods: {active}); run `shoal compose up` again to keep waiting",
-                job.name
+                "{name} has not completed; run `shoal compose up` again to keep waiting"
             )));
         }
     }
     Ok(())
+}
+
+/// A PersistentVolumeClaim cannot shrink, so it keeps the size to which the user has expanded it.
+fn keep_size(desired: &Value, live: Option<&Value>) -> Value {
+    let size = |claim: &Value| Quantity::parse(text(claim, CLAIM_SIZE));
+    let mut object = desired.clone();
+    if let Some(live) = live.filter(|live| size(live) > size(desired))
+        && let Some(field) = object.pointer_mut(CLAIM_SIZE)
+    {
+        field.clone_from(at(live, CLAIM_SIZE));
+    }
+    object
 }
 
 /// Whether the live object must be gone before the desired object is applied.
@@ -239,6 +275,13 @@ mod tests {
             let obsolete: Vec<_> = scope.find_obsolete(&live, &desired).into_iter().map(reference).collect();
             assert_eq!(obsolete.join(" "), expected, "{jobs}, {named:?}");
         }
+    }
+
+    #[test]
+    fn compose_grows_a_volume_but_never_shrinks_it() {
+        let claim = |size: &str| json!({ "spec": { "resources": { "requests": { "storage": size } } } });
+        assert_eq!(keep_size(&claim("2Gi"), Some(&claim("10Gi"))), claim("10Gi"));
+        assert_eq!(keep_size(&claim("2Gi"), Some(&claim("900Mi"))), claim("2Gi"));
     }
 
     #[test]
