@@ -187,6 +187,7 @@ test("manifests are expanded, ordered and validated", () => {
     ["{apiVersion: ../v1, kind: Pod}", "apiVersion"],
     ["{apiVersion: v1, kind: Pod, metadata: {name: 1}}", "metadata.name"],
     ["{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: no}}", "metadata.namespace"],
+    ["services: {web: {image: a}}", "shoal compose up"],
   ];
   for (const [text, message] of cases) expect(() => readManifests(text), text).toThrow(message);
 });
