@@ -83,7 +83,7 @@ impl HttpsTransport {
 
     fn new_client(&self, config: &ClientConfig) -> Result<CachedClient, WebhookError> {
         let url: Uri = config.target.url().parse().map_err(unusable)?;
-        let path = url.path().to_owned();
+        let path = merge_slashes(url.path());
         let destination = match &config.target {
             WebhookTarget::Url(_) => Destination::Url(url),
             WebhookTarget::Service { namespace, name, port, .. } => {
@@ -159,4 +159,23 @@ fn http_error(response: &Response<Bytes>) -> WebhookError {
         (None, _) => format!("the server responded with the status code {code} but did not return more information"),
     };
     WebhookError::Http { code, message }
+}
+
+/// client-go merges repeated slashes too. envtest relies on it: its webhooks have URLs such as `https://HOST//mutate`.
+fn merge_slashes(path: &str) -> String {
+    let mut merged = String::new();
+    for character in path.chars() {
+        if character != '/' || !merged.ends_with('/') {
+            merged.push(character);
+        }
+    }
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn webhook_path_has_no_repeated_slashes() {
+        assert_eq!(["/", "//mutate", "/a///b/"].map(super::merge_slashes), ["/", "/mutate", "/a/b/"]);
+    }
 }
