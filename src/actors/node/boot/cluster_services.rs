@@ -291,8 +291,11 @@ impl ClusterServices<'_> {
             doubted_after: membership::MembershipSettings::default().suspect_after,
         };
         let load = load::child(body.mesh.clone());
-        [neighbours.child(), remember.child(), liveness.child(), load, key]
+        [neighbours.child(), remember.child()]
             .into_iter()
+            // It would overwrite the status of the Nodes that a test creates.
+            .chain((!self.settings.api_only).then(|| liveness.child()))
+            .chain([load, key])
             .chain(self.directories(core, body))
             .collect()
     }
