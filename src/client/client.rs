@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{Method, Request, header};
+use hyper_util::client::proxy::matcher::Matcher;
 use kube::Client;
 use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -171,11 +172,17 @@ async fn resolve_config(
     server: Option<http::Uri>,
     namespace: Option<String>,
 ) -> Result<kube::Config, Failure> {
+    let names_proxy =
+        config.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|cluster| cluster.proxy_url.is_some());
     let mut config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
     // A retry could create an object twice, and would delay the error message.
     config.default_retry = false;
     if let Some(server) = server {
         config.cluster_url = server;
+    }
+    // kube applies HTTPS_PROXY without looking at NO_PROXY.
+    if !names_proxy && Matcher::from_env().intercept(&config.cluster_url).is_none() {
+        config.proxy_url = None;
     }
     if let Some(namespace) = namespace {
         config.default_namespace = namespace;

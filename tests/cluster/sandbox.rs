@@ -28,6 +28,7 @@ kubectl create rolebinding ann --clusterrole=edit --user=ann
 kubectl wait --for=condition=Established crd/bolts.example.com
 test "$(kubectl get pods,replicasets --as=ann -o 'jsonpath={.items[*].status.phase}')" = Pending
 test "$(kubectl get deployment web -o 'jsonpath={.status}')" = '{}'
+HTTPS_PROXY=http://127.0.0.1:9 "$0" get pods
 "$0" down 2>&1 | grep 'belongs to a sandbox'
 sleep 3600 &
 exit 7
