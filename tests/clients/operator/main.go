@@ -70,17 +70,20 @@ func (hooks) ValidateDelete(_ context.Context, upstream *Upstream) (admission.Wa
 	return nil, nil
 }
 
+func register(manager ctrl.Manager) error {
+	return errors.Join(
+		ctrl.NewControllerManagedBy(manager).For(&Upstream{}).Owns(&corev1.ConfigMap{}).Complete(reconciler{manager.GetClient()}),
+		ctrl.NewWebhookManagedBy(manager, &Upstream{}).WithDefaulter(hooks{}).WithValidator(hooks{}).Complete(),
+	)
+}
+
 func run() error {
 	addTypes(scheme.Scheme)
 	manager, err := ctrl.NewManager(ctrl.GetConfigOrDie(), ctrl.Options{LeaderElection: true, LeaderElectionID: "upstream-operator"})
 	if err != nil {
 		return err
 	}
-	err = errors.Join(
-		ctrl.NewControllerManagedBy(manager).For(&Upstream{}).Owns(&corev1.ConfigMap{}).Complete(reconciler{manager.GetClient()}),
-		ctrl.NewWebhookManagedBy(manager, &Upstream{}).WithDefaulter(hooks{}).WithValidator(hooks{}).Complete(),
-	)
-	if err != nil {
+	if err := register(manager); err != nil {
 		return err
 	}
 	return manager.Start(ctrl.SetupSignalHandler())

@@ -53,6 +53,7 @@ func addTypes(scheme *runtime.Scheme) {
 	scheme.AddKnownTypes(v1, &Upstream{}, &UpstreamList{})
 	scheme.AddKnownTypeWithName(schema.GroupVersionKind{Group: group, Version: "v2", Kind: "Upstream"}, &UpstreamV2{})
 	metav1.AddToGroupVersion(scheme, v1)
+	metav1.AddToGroupVersion(scheme, schema.GroupVersion{Group: group, Version: "v2"})
 }
 
 // Hub marks the version through which all conversions go.
