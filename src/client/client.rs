@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use http::{Method, Request, header};
 use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::client::proxy::matcher::Matcher;
 use kube::Client;
 use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -174,6 +175,9 @@ async fn resolve_config(
 ) -> Result<kube::Config, Failure> {
     let names_proxy =
         config.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|cluster| cluster.proxy_url.is_some());
+    let clusters = config.clusters.iter().filter_map(|named| named.cluster.as_ref());
+    let named_proxies: Vec<http::Uri> =
+        clusters.filter_map(|cluster| cluster.proxy_url.as_ref()?.parse().ok()).collect();
     let mut config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
     // A retry could create an object twice, and would delay the error message.
     config.default_retry = false;
@@ -187,7 +191,25 @@ async fn resolve_config(
     if let Some(namespace) = namespace {
         config.default_namespace = namespace;
     }
+    // kube reads HTTPS_PROXY, but not NO_PROXY.
+    if let Some(proxy) = config.proxy_url.take() {
+        if named_proxies.contains(&proxy) {
+            return Err(Failure::new("proxy-url is not supported; the API must be reachable directly"));
+        }
+        let exceptions = ["NO_PROXY", "no_proxy"].map(|name| std::env::var(name).unwrap_or_default());
+        if !is_exempt_from_proxy(&config.cluster_url, &exceptions.join(",")) {
+            let host = config.cluster_url.host().unwrap_or_default();
+            return Err(Failure::new(format!("HTTPS_PROXY is not supported for the API; add {host} to NO_PROXY")));
+        }
+    }
     Ok(config)
+}
+
+/// As in kubectl, a loopback address is always exempt.
+fn is_exempt_from_proxy(server: &http::Uri, no_proxy: &str) -> bool {
+    is_loopback(&server.to_string())
+        || no_proxy.split(',').any(|entry| entry.trim() == "*")
+        || Matcher::builder().all("http://proxy.invalid").no(no_proxy).build().intercept(server).is_none()
 }
 
 /// Whether a write was rejected because a new cluster serves its API just before it creates these namespaces.
@@ -305,6 +327,21 @@ fn run_boxed<T>(job: futures::future::LocalBoxFuture<'_, Result<T, Failure>>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loopback_and_no_proxy_exempt_the_api_from_the_proxy() {
+        for (host, no_proxy, expected) in [
+            ("127.0.0.2", ",", true),
+            ("10.0.0.1", ",", false),
+            ("10.0.0.1", "*,", true),
+            ("10.0.0.1", "a,10.0.0.0/8", true),
+            ("n1.example", ".example,", true),
+            ("n1.example", "other,", false),
+        ] {
+            let server = format!("https://{host}:6443").parse().unwrap();
+            assert_eq!(is_exempt_from_proxy(&server, no_proxy), expected, "{host} {no_proxy}");
+        }
+    }
 
     #[test]
     fn only_a_missing_system_namespace_is_waited_for() {
