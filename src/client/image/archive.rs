@@ -52,13 +52,13 @@ pub(super) struct ArchivedLayer {
 }
 
 /// An image for one platform.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct ArchivedImage {
     pub names: Vec<String>,
     /// Such as `linux/arm/v7`.
     pub platform: String,
     pub config: String,
-    config_digest: String,
+    pub config_digest: String,
     pub layers: Vec<ArchivedLayer>,
 }
 
@@ -87,8 +87,11 @@ impl ArchivedImage {
 pub(super) fn images(archive: &TarIndex) -> io::Result<Vec<ArchivedImage>> {
     let has_index = archive.find("index.json").is_ok();
     let found = if archive.find("manifest.json").is_ok() {
-        let mut listed = docker_images(archive)?;
-        let mut others = oci_images(archive).unwrap_or_default();
+        let (mut listed, mut others) = match docker_images(archive) {
+            // containerd lists the preferred platform even if it has only its manifest.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && has_index => (Vec::new(), oci_images(archive)?),
+            result => (result?, oci_images(archive).unwrap_or_default()),
+        };
         others.retain(|other| listed.iter().all(|image| image.config_digest != other.config_digest));
         listed.append(&mut others);
         listed

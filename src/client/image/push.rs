@@ -23,6 +23,7 @@ use crate::arguments::ClientFlags;
 use crate::client::resources::{items, text};
 use crate::client::{self, Session, warnings};
 use crate::failure::Failure;
+use shoal_model::SharedSort as _;
 
 const CONCURRENT_LAYERS: usize = 3;
 /// Attempts after a temporary failure. Each sends only what is still missing.
@@ -107,9 +108,21 @@ fn select<'a>(
     if chosen.is_empty() {
         chosen.extend(images);
     }
+    // An index has one image for each version of Windows.
+    if chosen.iter().any(|image| image.platform.starts_with("linux/")) {
+        chosen.retain(|image| image.platform.starts_with("linux/"));
+    }
+    // A 64-bit node also accepts the 32-bit images, which an index may list first.
+    chosen.shared_sort_by_key(|image| !image.platform.contains("64"));
+    // The platforms of one image have a name in common.
+    let own_name = chosen.iter().copied().flat_map(names).next();
+    let has_own_name = |image: &ArchivedImage| {
+        images.iter().any(|same| same.config == image.config && names(same).any(|name| Some(name) == own_name))
+    };
     let differ =
         |one: &ArchivedImage, other: &ArchivedImage| one.platform == other.platform && one.config != other.config;
-    if chosen.iter().any(|one| chosen.iter().any(|other| differ(one, other))) {
+    let is_other = |image: &ArchivedImage| !image.names.is_empty() && !has_own_name(image);
+    if chosen.iter().any(|one| is_other(one) || chosen.iter().any(|other| differ(one, other))) {
         let all = images.iter().flat_map(names).collect::<Vec<_>>().join(", ");
         return Err(Failure::new(format!("the archive has several images ({all}); name one, or export only one")));
     }
@@ -191,5 +204,34 @@ fn is_temporary(error: &kube::Error) -> bool {
         kube::Error::Api(status) => [408, 409, 429, 502, 503, 504].contains(&status.code),
         kube::Error::HyperError(_) | kube::Error::Service(_) => true,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn push_selects_the_platforms_of_one_image_with_64_bits_first() {
+        // Each image is NAME,PLATFORM,CONFIG.
+        for (archive, name, expected) in [
+            ("a:1,linux/arm/v5,x a:1,linux/arm64,y", None, Some("a:1 yx")),
+            ("a:1,windows/amd64,x a:1,windows/amd64,y a:1,linux/amd64,z", None, Some("a:1 z")),
+            ("a:1,linux/amd64,x a:2,linux/amd64,x", Some("c"), Some("c xx")),
+            ("a:1,linux/arm64,x b:1,linux/amd64,y", None, None),
+            ("a:1,linux/amd64,x b:1,linux/amd64,y", Some("c"), None),
+            ("a:1,linux/amd64,x b:1,linux/amd64,y", Some("b:1"), Some("b:1 y")),
+        ] {
+            let image = |text: &str| {
+                let mut parts = text.split(',');
+                let [name, platform, config] = std::array::from_fn(|_| parts.next().unwrap().to_owned());
+                ArchivedImage { names: vec![name], platform, config, ..ArchivedImage::default() }
+            };
+            let images: Vec<_> = archive.split(' ').map(image).collect();
+            let selected = select(&images, name).ok().map(|(name, chosen)| {
+                format!("{name} {}", chosen.iter().map(|image| image.config.as_str()).collect::<String>())
+            });
+            assert_eq!(selected.as_deref(), expected, "{archive}");
+        }
     }
 }

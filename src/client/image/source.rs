@@ -49,14 +49,18 @@ impl Engine {
     }
 
     fn save(self, image: &str) -> io::Result<File> {
-        let file = temporary_file()?;
         // Both write uncompressed layers, whose digests are the same in each export.
         let arguments: &[&str] = match self {
             Self::Docker | Self::Podman => &["save", "--", image],
             Self::Buildah => &["push", "--quiet", "--", image, "docker-archive:/dev/stdout"],
         };
-        self.run(arguments, file.try_clone()?.into()).map_err(io::Error::other)?;
-        Ok(file)
+        // A confined engine, such as the Docker snap, may write to a pipe but not to an inherited file.
+        let (mut reader, writer) = io::pipe()?;
+        let copying = std::thread::spawn(move || spool(&mut reader));
+        let saved = self.run(arguments, writer.into());
+        // If the copy fails, the engine only reports a broken pipe.
+        let file = copying.join().map_err(|_| io::Error::other("failed to copy the archive"))??;
+        saved.map(|()| file).map_err(io::Error::other)
     }
 }
 

@@ -82,6 +82,7 @@ fn an_oci_index_gives_its_complete_platforms_and_is_verified() {
     let mut index = add_blob(&mut builder, json!({ "manifests": manifests }).to_string().as_bytes());
     index["annotations"] = json!({ "io.containerd.image.name": "app:1" });
     add(&mut builder, "index.json", json!({ "manifests": [index] }).to_string().as_bytes());
+    add(&mut builder, "manifest.json", br#"[{"Config": "never-downloaded", "RepoTags": ["app:1"]}]"#);
     let mut archive = builder.into_inner().unwrap();
 
     let found = read(&archive).unwrap();
