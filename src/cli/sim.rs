@@ -17,6 +17,7 @@ use shoal_sim::devices;
 use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
 use shoal_sim::outages::{self, OutageScenario};
+use shoal_sim::pushed_images;
 use shoal_sim::run::{Options, Summary, run as simulate};
 use shoal_sim::storage::{self, StorageScenario};
 use shoal_store::mutant::{CLUSTER_MUTANTS, MUTANTS, NODE_MUTANTS, WORKER_MUTANTS};
@@ -45,6 +46,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Upgrade => run_upgrade(flags, seed),
         Scenario::Undo => run_undo(flags, seed),
         Scenario::Move => run_move(flags, seed),
+        Scenario::Images => run_images(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
         Scenario::Large => run_large(flags, seed),
     }
@@ -67,6 +69,7 @@ fn list_mutants(scenario: Scenario) {
         Scenario::Undo => return shoal_sim::undo::faults::ALL.iter().for_each(|name| println!("{name}")),
         Scenario::Upgrade => return shoal_sim::upgrade::faults::ALL.iter().for_each(|name| println!("{name}")),
         Scenario::Move => return shoal_sim::volume_move::faults::ALL.iter().for_each(|name| println!("{name}")),
+        Scenario::Images => return pushed_images::PLANTED_FAULTS.iter().for_each(|name| println!("{name}")),
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Workers => WORKER_MUTANTS,
@@ -142,6 +145,14 @@ fn run_move(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     keep(flags.trace.as_deref(), trace)?;
     let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario move"))?;
     println!("seed {seed}: move, {summary}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_images(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (outcome, trace) = pushed_images::run(seed);
+    keep(flags.trace.as_deref(), trace)?;
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario images"))?;
+    println!("seed {seed}: images, {summary}; all invariants hold");
     Ok(ExitCode::SUCCESS)
 }
 

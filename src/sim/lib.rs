@@ -20,6 +20,7 @@ pub mod life;
 pub mod mesh;
 pub mod nodes;
 pub mod outages;
+pub mod pushed_images;
 pub mod quiet;
 pub mod reached;
 pub mod run;

@@ -35,6 +35,8 @@ pub enum Scenario {
     Undo,
     /// A move of local volumes between two modelled nodes, with a fault at every step
     Move,
+    /// The repair and collection of pushed images on modelled nodes
+    Images,
     /// SWIM membership only; very fast
     Gossip,
     /// Like gossip, with enough workers for bounded views, and scripted faults
