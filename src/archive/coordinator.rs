@@ -11,11 +11,12 @@ use rustic_core::Id;
 
 use crate::error::Error;
 use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
-use crate::manifest::{BackupManifest, FORMAT, OmittedVolume, SavedContent, SavedVolume};
+use crate::manifest::{BackupManifest, FORMAT, IMAGES_PREFIX, OmittedVolume, SavedContent, SavedVolume, holds_images};
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
 use crate::volume::VolumeKey;
 use shoal_model::{SharedSort as _, Timestamp};
+use shoal_procedure::image_catalog::ImageCatalog;
 use shoal_world::task::spawn_blocking;
 
 /// The number of nodes that transfer data at the same time.
@@ -29,6 +30,11 @@ pub trait VolumeHosts: Sync {
 
     /// The node that has the volume now; `None` if the volume is deleted or being deleted.
     async fn locate(&self, volume: &str) -> Result<Option<String>, String>;
+
+    /// The voter that saves and restores pushed images.
+    async fn image_node(&self) -> Result<String, String> {
+        Err("no node transfers pushed images".into())
+    }
 
     /// Receives the number of bytes of volume data that a node has just processed.
     fn report_progress(&self, _bytes: u64) {}
@@ -66,6 +72,19 @@ enum VolumeResult {
     Saved(SavedVolume),
     Missing(OmittedVolume),
     Deleted(OmittedVolume),
+}
+
+impl HostedVolume {
+    /// The pushed images of a namespace, as a volume on the voter `node`.
+    pub fn of_images(catalog: &ImageCatalog, node: &str) -> io::Result<Self> {
+        let namespace = &catalog.owner.namespace;
+        Ok(Self {
+            name: format!("{IMAGES_PREFIX}{namespace}"),
+            claim: format!("{namespace}/pushed images"),
+            node: node.to_owned(),
+            object: serde_json::to_vec(catalog)?.into(),
+        })
+    }
 }
 
 impl<'a> BackupCoordinator<'a> {
@@ -114,7 +133,8 @@ impl<'a> BackupCoordinator<'a> {
         if let Some(last) = last.filter(|last| !last.is_complete() && Timestamp::parse(last.began()) > Some(since)) {
             manifest.first_attempt = Some(last.began().to_owned());
             for group in &order.groups {
-                if group.iter().any(|volume| last.is_saved_alone(&volume.name)) {
+                // The new objects may list images that the last attempt does not have.
+                if group.iter().any(|volume| last.is_saved_alone(&volume.name) || holds_images(&volume.name)) {
                     continue;
                 }
                 let saved =
@@ -162,6 +182,9 @@ impl<'a> BackupCoordinator<'a> {
         for group in groups {
             match self.save_group(id, &group).await? {
                 Ok(saved) => results.extend(saved),
+                Err(reason) if group.iter().any(|volume| holds_images(&volume.name)) => {
+                    results.extend(missing(&group, &reason));
+                }
                 Err(reason) => results.extend(self.recover(id, group, &reason).await?),
             }
         }
@@ -229,8 +252,13 @@ impl<'a> BackupCoordinator<'a> {
             }
         }
         let volumes = group.iter().map(|volume| self.with_key(volume)).collect();
+        let mut results = Vec::new();
         let contents = match self.run(node, &VolumeJob::Save { backup_id: id.to_owned(), volumes }).await {
             Ok(JobOutcome::Saved(contents)) if contents.len() == group.len() => contents,
+            Ok(JobOutcome::SavedInPart(content, reason)) => {
+                results = missing(group, &reason);
+                vec![content]
+            }
             Ok(_) => return Ok(Err(format!("node {node}: {UNEXPECTED}"))),
             Err(JobError::Node(reason)) => return Ok(Err(format!("node {node}: {reason}"))),
             Err(JobError::Repository(error)) => return Err(error.into()),
@@ -238,7 +266,8 @@ impl<'a> BackupCoordinator<'a> {
         let saved = group.iter().cloned().zip(contents).map(|(HostedVolume { name, claim, node, .. }, content)| {
             VolumeResult::Saved(SavedVolume { name, claim, node, time: String::new(), content })
         });
-        Ok(Ok(saved.collect()))
+        results.extend(saved);
+        Ok(Ok(results))
     }
 
     async fn run(&self, node: &str, job: &VolumeJob) -> Result<JobOutcome, JobError> {

@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::files::{ByteRange, MAX_FILE_BYTES};
-use crate::manifest::SavedContent;
+use crate::manifest::{SavedContent, holds_images};
 use crate::volume::VolumeKey;
 use shoal_model::Timestamp;
 use shoal_model::message_pack::decode_named;
 use shoal_procedure::copies::NodeCopy;
+use shoal_procedure::image_catalog::ImageCatalog;
 
 /// The protocol's version on the mesh. The API's `Upgrade` header names the same version.
 pub const JOB_VERSION: u16 = 1;
@@ -52,6 +53,19 @@ pub enum VolumeJob {
     Inventory,
     /// Makes an entry of the node's trash the volume's data.
     Recover { volume: JobVolume, claim: String, entry: i64, accept_data_loss: bool },
+    /// Merges these catalogs of one namespace, in order, into its pushed images. The node must be a voter.
+    RestoreImages(Vec<ImageCatalog>),
+}
+
+impl VolumeJob {
+    /// Whether the job is about pushed images instead of volumes.
+    pub fn is_for_images(&self) -> bool {
+        match self {
+            Self::Save { volumes, .. } => volumes.iter().any(|volume| holds_images(&volume.name)),
+            Self::Restore { volume, .. } => holds_images(&volume.name),
+            _ => matches!(self, Self::RestoreImages(_)),
+        }
+    }
 }
 
 /// The part of a restore job that older releases neither send nor read.
@@ -86,6 +100,13 @@ pub enum JobOutcome {
     Inventory(Vec<NodeCopy>),
     /// The text describes what became of the previous data.
     Recovered(String),
+    /// Some pushed images could not be saved, for this reason.
+    SavedInPart(SavedContent, String),
+    /// The new references of the images whose tags were moved back, and the images that no node has.
+    ImagesRestored {
+        displaced: Vec<String>,
+        missing: Vec<String>,
+    },
 }
 
 /// The state of a node's disk.

@@ -3,6 +3,7 @@
 //! ```text
 //! cluster/       a restic repository with one snapshot for each backup: manifest.json and objects.backup
 //! volumes/NAME/  a restic repository for each PersistentVolume, with the same passphrase and a key of its own
+//!                and one named images_NAMESPACE for the pushed images of each namespace
 //! locks/         the processes that use the repository
 //! ```
 //!
@@ -46,7 +47,7 @@ pub use error::Error;
 pub use files::{ByteRange, FileStore};
 pub use job::{JOB_VERSION, JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
 pub use location::{RepositoryLocation, RepositorySecrets};
-pub use manifest::{BackupManifest, OmittedVolume, SavedContent, SavedVolume, choose, newest_versions};
+pub use manifest::{BackupManifest, OmittedVolume, SavedContent, SavedVolume, choose, holds_images, newest_versions};
 pub use repository::{BackupRepository, RepositoryLease};
 pub use request::request_job;
 pub use retention::{Expiry, FORGET_ADVICE, expired, expired_forgetting, expired_overall};

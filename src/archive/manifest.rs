@@ -11,6 +11,9 @@ use shoal_procedure::copies::DataIdentity;
 /// The format of the manifest and of the repository's layout that this release writes and reads.
 pub(crate) const FORMAT: u32 = 1;
 
+/// The start of the name under which a namespace's pushed images are saved. No PersistentVolume has an underscore.
+pub(crate) const IMAGES_PREFIX: &str = "images_";
+
 /// The last record that a backup writes. Data that no manifest names belongs to no backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -130,6 +133,12 @@ impl BackupManifest {
         }
         Ok(manifest)
     }
+}
+
+/// Whether the volume `name` stands for the pushed images of a namespace. A manifest lists them among its volumes, so
+/// that older releases do not prune their data.
+pub fn holds_images(name: &str) -> bool {
+    name.starts_with(IMAGES_PREFIX)
 }
 
 /// The backup `id`, or else the newest complete backup. `backups` is sorted by time.

@@ -69,7 +69,11 @@ struct JobScope {
 impl JobScope {
     fn of(job: &VolumeJob) -> Self {
         let volumes = match job {
-            VolumeJob::Survey(_) | VolumeJob::CheckTrash(_) | VolumeJob::Inventory | VolumeJob::Recover { .. } => &[],
+            VolumeJob::Survey(_)
+            | VolumeJob::CheckTrash(_)
+            | VolumeJob::Inventory
+            | VolumeJob::Recover { .. }
+            | VolumeJob::RestoreImages(_) => &[],
             VolumeJob::Save { volumes, .. } => volumes.as_slice(),
             VolumeJob::Restore { volume, .. } => std::slice::from_ref(volume),
         };

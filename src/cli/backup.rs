@@ -4,6 +4,7 @@
 //! `repository` has the commands for backups with volume data, `volumes` restores that data, and `access` connects them.
 
 pub(crate) mod access;
+mod images;
 mod list;
 mod progress;
 mod report;
@@ -102,7 +103,9 @@ fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         } else {
             println!("{objects} objects as of revision {} are in {path}", head.revision);
         }
-        eprintln!("note: a backup file holds no volume data; `shoal backup --volumes` also saves local volumes");
+        eprintln!(
+            "note: a backup file holds no volume data; `shoal backup --volumes` also saves local volumes and pushed images"
+        );
         let mark = format!("/api/v1/namespaces/{MARK_NAMESPACE}/configmaps/{MARK_NAME}");
         if session.get(&mark, JSON).await.is_ok() {
             eprintln!("warning: a restore is in progress, so the backup may hold a partly restored cluster");

@@ -70,6 +70,9 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
         flags.confirmation.ask(&format!("Node {} will give up its membership:", settings.name), &effects)?;
         return take_down(&settings, DownMode::Reset).map(|()| ExitCode::SUCCESS);
     }
+    if flags.purge {
+        inventory::warn_of_pushed_images(&settings);
+    }
     if flags.purge && flags.confirmation.is_needed() {
         inventory::warn_if_member(&settings);
         let mut effects: Vec<String> =

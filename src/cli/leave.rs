@@ -5,6 +5,9 @@ pub(crate) mod drain;
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use self::drain::NodeDrain;
 use super::arguments::membership::LeaveFlags;
@@ -18,6 +21,7 @@ use shoal_plan::cluster::status::RaftRole;
 
 /// Written into the data directory of a node that left.
 const MARK: &str = "left";
+const IMAGE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the command.
 pub fn run(flags: &LeaveFlags) -> Result<ExitCode, Failure> {
@@ -85,6 +89,7 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
         );
     }
     if flags.force || !before.is_live {
+        before.pushed_images.iter().for_each(|image| eprintln!("warning: pushed image {image} loses its last copy"));
         return endpoint.remove(node).await;
     }
     if !before.can_replace && !flags.options.no_replace && !before.remaining.is_empty() {
@@ -98,6 +103,7 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
             let after = endpoint.drain(node, DrainStep::Inspect).await.ok().flatten();
             warn_of_volumes(after.as_ref().unwrap_or(&before), node);
         }
+        wait_for_image_copies(endpoint, node, &before, flags.timeout).await?;
         endpoint.remove(node).await
     };
     let removed = removal.await;
@@ -105,6 +111,37 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
         drain.uncordon().await;
     }
     removed
+}
+
+/// Waits until the leader's repair has copied the pushed images that only `node` has.
+async fn wait_for_image_copies(
+    endpoint: &NodeEndpoint,
+    node: &str,
+    before: &DrainProgress,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + timeout;
+    let mut reported = String::new();
+    loop {
+        // Unlike `Inspect`, every release that drains has this step.
+        let obstacle = match endpoint.drain(node, DrainStep::Check).await {
+            Ok(Some(progress)) if !progress.pushed_images.is_empty() => {
+                format!("no other node has these pushed images yet: {}", abbreviate(&progress.pushed_images))
+            }
+            Ok(_) => return Ok(()),
+            // The removal repeats the check of the quorum, and reports its failure at once.
+            Err(_) if before.pushed_images.is_empty() && reported.is_empty() => return Ok(()),
+            Err(failure) => failure.message().to_owned(),
+        };
+        if Instant::now() >= deadline {
+            return Err(Failure::new(format!("node {node} is still a member: {obstacle}")));
+        }
+        if obstacle != reported {
+            eprintln!("waiting: {obstacle}");
+            reported = obstacle;
+        }
+        sleep(IMAGE_POLL_INTERVAL).await;
+    }
 }
 
 /// Refuses a drain that cannot finish, and the loss of volumes on a node that may only be restarting.
@@ -120,11 +157,18 @@ fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result
             abbreviate(&before.local_volumes)
         ));
     }
+    if !before.is_live && !before.pushed_images.is_empty() {
+        refusals.push(format!(
+            "it is down and has the last copy of these pushed images; start it, or push them again: {}",
+            abbreviate(&before.pushed_images)
+        ));
+    }
     if refusals.is_empty() {
         return Ok(());
     }
     Err(Failure::new(format!(
-        "node {node} cannot leave; nothing was changed:\n  {}\n--force skips the drain, and gives up the local volumes",
+        "node {node} cannot leave; nothing was changed:\n  {}\n--force skips the drain, and gives up the local volumes \
+         and the last copies of pushed images",
         refusals.join("\n  ")
     )))
 }
@@ -144,7 +188,8 @@ fn warn_of_volumes(progress: &DrainProgress, node: &str) {
 
 /// The consequences of the removal, for the prompt. `before` is `None` if an older release handles the request.
 fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
-    let mut effects = vec!["it loses its membership and any replica; to join again it needs `shoal down --reset`".to_owned()];
+    let mut effects =
+        vec!["it loses its membership and any replica; to join again it needs `shoal down --reset`".to_owned()];
     let Some(before) = before else {
         effects.push("its pods are deleted without a drain, and its local volumes become unavailable".into());
         return effects;
@@ -162,6 +207,10 @@ fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
         "becomes unavailable; it has no other copy"
     };
     effects.extend(before.local_volumes.iter().map(|volume| format!("local volume {volume} {fate}")));
+    if !before.pushed_images.is_empty() {
+        let fate = if flags.force { "lose their last copy" } else { "are first copied to another node" };
+        effects.push(format!("these pushed images {fate}: {}", abbreviate(&before.pushed_images)));
+    }
     if !before.volume_snapshots.is_empty() {
         effects.push(format!("these VolumeSnapshots are lost: {}", abbreviate(&before.volume_snapshots)));
     }

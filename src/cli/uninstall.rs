@@ -36,6 +36,7 @@ pub fn run(flags: &UninstallFlags) -> Result<ExitCode, Failure> {
     let has_work = node.is_some() || package.is_some() || !files.is_empty();
     if let Some(node) = node.as_ref().filter(|_| !flags.keep_data) {
         inventory::warn_if_member(node);
+        inventory::warn_of_pushed_images(node);
     }
     if has_work && flags.confirmation.is_needed() {
         let mut effects: Vec<String> = node.iter().filter_map(inventory::pods).collect();

@@ -1,6 +1,8 @@
 //! Backups with volume data: taken from a worker, and restored into a cluster with other node names.
 #![cfg(test)]
 
+mod images;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -65,7 +67,9 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     let repository = Repository { path: path("repository"), passphrase: path("passphrase") };
     fs::write(&repository.passphrase, "secret\n").expect("a file");
     let mut a = Machine::found(&segment, "a", "hollow");
+    images::push(&a, "web:1", "backed up");
     let mut b = Machine::worker(&segment, "b", "embedded", &a);
+    images::wait_for_holders(&a, &["a", "b"]);
     a.kubectl(&["label", "node", "b", "disk=yes"]);
     a.apply(DATABASE);
     let volume = a.field("pvc/data-db-0", ".spec.volumeName");
@@ -83,9 +87,11 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     copies_need_an_administrator(&a, &path("kubeconfig"));
 
     b.kill_9();
+    images::last_copy_is_reported(&a);
     wait_until("b is down", PATIENCE, || a.sees_ready("b", false));
     let failure = repository.run(&a, &["backup", "--volumes"], &["--keep=1"]).expect_err("a node is down");
     assert!(failure.contains("(default/data-db-0) is missing from the backup: node b"), "{failure}");
+    assert!(failure.contains("was saved, but it lacks shoal.local/shop/web:1"), "{failure}");
     let complete: Vec<_> = repository.backups(&a).iter().map(|backup| backup.get("complete").cloned()).collect();
     assert_eq!(complete, [Some(true.into()), Some(false.into())]);
     let listed = a.shoal(&["volume", "copies", "-o=json"]);
@@ -97,9 +103,11 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     c.kubectl(&["label", "node", "c", "disk=yes"]);
     let refusal = repository.run(&c, &["restore"], &["--map-node=b=d"]).expect_err("there is no such node");
     assert!(refusal.contains("the cluster has no node d"), "{refusal}");
+    images::push(&c, "own:1", "unsaved");
     repository.run(&c, &["restore"], &[]).expect("a restore");
     wait_for_starts(file(&c, "starts"), 2);
     assert_eq!(fs::read_to_string(file(&c, "table")).expect("the file"), "backed up");
+    images::restored_image_runs(&c, &|| drop(repository.run(&c, &["restore"], &["-n=shop"]).expect("a restore")));
     existing_data_is_replaced_only_on_request(&c, &repository, &file(&c, "table"));
     c.shoal(&["backup", &path("objects"), "--plain"]);
     restore_keeps_a_newer_snapshot(&c, &path("objects"));

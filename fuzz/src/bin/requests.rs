@@ -11,6 +11,7 @@ use shoal_actors::control::crash_reports::CrashReports;
 use shoal_actors::control::report::Reports;
 use shoal_actors::network::hold::calls::{ActivityCalls, WakeCalls};
 use shoal_actors::node::member_check::verdict::{StandingRequest, StandingResponse};
+use shoal_actors::pushed_images::sweep::SweepCalls;
 use shoal_actors::upgrade::protocol::UpgradeCalls;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::requested_key;
@@ -29,6 +30,7 @@ shoal_fuzz::entry_points!(stack: shoal_fuzz::decoder_stack(shoal_fuzz::DECODER_S
     call::<KubeletReviewCalls> => [pack(json!([{ "Token": "a" }, "Metrics"]))],
     call::<KubeletCertificateCalls> => [pack(json!({ "csr_pem": "a", "addresses": [{ "V4": [192, 0, 2, 1] }] }))],
     call::<ReplicaWriteCalls> => [json!({ "ManifestReport": {} }), json!({ "BackupInventory": {} })].map(pack),
+    call::<SweepCalls> => [pack(json!({ "owner": { "namespace": "a", "uid": "1" }, "digests": ["a"] }))],
     call::<WakeCalls> => [pack(json!([ObjectKey::new(id::SERVICES, "a", "a")]))],
     call::<ActivityCalls> => [pack(json!({ "Ok": { "a": [1] } }))],
     call::<UpgradeCalls> => [pack(json!({ "a": [1] }))],

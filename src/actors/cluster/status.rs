@@ -56,11 +56,7 @@ impl Members {
         let contact = if is_current || leader.is_some() { QuorumContact::Confirmed } else { self.loss(&quorum) };
         let detached = is_outside(&survey) || (leader.is_some() && !follows_leader(is_current, store.barrier()).await);
         // The leader may have been elected while the probes were running.
-        quorum.forget_leader();
-        quorum.leader = leader.or_else(|| store.leader());
-        for replica in quorum.replicas.iter_mut().filter(|one| quorum.leader.as_ref() == Some(&one.node)) {
-            replica.standing = RaftRole::Leader;
-        }
+        set_leader(&mut quorum, leader.or_else(|| store.leader()));
         let snapshot = self.cache.snapshot();
         let certificates = crate::acme::inventory::status(store, &snapshot, self.world.clock.now()).await;
         let restore = RestoreScope::in_progress(&snapshot);
@@ -76,6 +72,7 @@ impl Members {
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
             backups: backups::status(store, self.world.clock.now()),
             volume_backups: coverage.flatten().filter(|coverage| coverage.total > 0),
+            pushed_images: crate::pushed_images::copies::evaluate(store, &self.mesh),
             manifests: manifests::status(store),
             certificates,
             api: self.settings.current().api_url_for_others(),
@@ -125,6 +122,14 @@ impl Members {
         self.live.revocations().refuse(self.mesh.me(), self.live.certificate().issued)
             || self.mesh.links().counters().rejected_as_revoked.get() > 0
     }
+}
+
+fn set_leader(quorum: &mut QuorumReport, leader: Option<String>) {
+    quorum.forget_leader();
+    for replica in quorum.replicas.iter_mut().filter(|one| leader.as_ref() == Some(&one.node)) {
+        replica.standing = RaftRole::Leader;
+    }
+    quorum.leader = leader;
 }
 
 /// The node whose leadership a majority confirmed during the survey.

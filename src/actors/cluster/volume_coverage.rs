@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::backups::record::read as read_history;
 use super::backups::volumes::blocking;
 use super::cluster_config::{self, ClusterConfig, Entries};
-use shoal_archive::{BackupManifest, BackupRepository, RepositoryLocation};
+use shoal_archive::{BackupManifest, BackupRepository, RepositoryLocation, holds_images};
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
@@ -54,7 +54,7 @@ pub async fn record(config: &ClusterConfig, repository: Arc<BackupRepository>, l
 pub fn index_volumes(backups: &[BackupManifest], cluster: Option<&str>) -> IndexedVolumes {
     let mut volumes = IndexedVolumes::new();
     for backup in backups.iter().filter(|backup| cluster.is_none_or(|cluster| backup.cluster == cluster)) {
-        for saved in &backup.volumes {
+        for saved in backup.volumes.iter().filter(|saved| !holds_images(&saved.name)) {
             let volume = volumes.entry(saved.name.clone()).or_default();
             volume.claim.clone_from(&saved.claim);
             let data = saved.content.data.as_ref().map(data_id).unwrap_or_default();

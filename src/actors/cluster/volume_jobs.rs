@@ -13,6 +13,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
+use crate::pushed_images::PushedImages;
+use crate::pushed_images::backup::ImageJobs;
 use shoal_archive::{JOB_VERSION, JobLink, JobOutcome, JobVolume, VolumeJob, VolumeRepository, serve_job};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -43,6 +45,7 @@ type JobResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 pub struct VolumeJobs {
     /// `None` on a node without a data disk, such as a hollow one.
     worker: Option<Arc<VolumeWorker>>,
+    images: Arc<ImageJobs>,
 }
 
 struct VolumeWorker {
@@ -53,7 +56,12 @@ struct VolumeWorker {
 }
 
 /// Accepts jobs from the voters, and removes the copies that an earlier node process left.
-pub fn export(mesh: &Mesh, local: Option<Arc<LocalVolumes>>, clock: Arc<dyn Clock>) -> VolumeJobs {
+pub fn export(
+    mesh: &Mesh,
+    local: Option<Arc<LocalVolumes>>,
+    clock: Arc<dyn Clock>,
+    images: Arc<PushedImages>,
+) -> VolumeJobs {
     let worker = local.map(|local| Arc::new(VolumeWorker { local, clock, turn: Mutex::default() }));
     if let Some(worker) = worker.clone().filter(|worker| worker.local.area_path(COPIES).exists()) {
         spawn_bounded(async move {
@@ -61,7 +69,7 @@ pub fn export(mesh: &Mesh, local: Option<Arc<LocalVolumes>>, clock: Arc<dyn Cloc
             worker.remove(&worker.local.area_path(COPIES)).await;
         });
     }
-    let jobs = VolumeJobs { worker };
+    let jobs = VolumeJobs { worker, images: Arc::new(ImageJobs::new(images)) };
     mesh.exports().serve_streams(ACTOR, JOB_VERSION..=JOB_VERSION, SENDERS, Arc::new(jobs.clone()));
     jobs
 }
@@ -80,7 +88,7 @@ pub async fn open(mesh: &Mesh, node: &str) -> Result<Duplex, Status> {
 impl VolumeJobs {
     /// Whether a job is transferring a volume.
     pub fn is_busy(&self) -> bool {
-        self.worker.as_ref().is_some_and(|worker| worker.turn.try_lock().is_err())
+        self.images.is_busy() || self.worker.as_ref().is_some_and(|worker| worker.turn.try_lock().is_err())
     }
 }
 
@@ -95,7 +103,10 @@ impl Streams for VolumeJobs {
 impl Stream for VolumeJobs {
     async fn serve(self: Box<Self>, duplex: Duplex) {
         let stream = Box::new(tokio::io::join(duplex.receive, duplex.send));
-        let work = move |job, link| async move {
+        let work = move |job: VolumeJob, link| async move {
+            if job.is_for_images() {
+                return Box::pin(self.images.run(job, link)).await.map_err(|error| error.to_string());
+            }
             if self.worker.is_none() && matches!(job, VolumeJob::Inventory) {
                 return Ok(JobOutcome::Inventory(Vec::new()));
             }
@@ -127,6 +138,7 @@ impl VolumeWorker {
                 let volumes = volumes.iter().map(decode).collect::<JobResult<Vec<_>>>()?;
                 Ok(JobOutcome::FitsTrash(self.local.fits_trash(&volumes).await?))
             }
+            VolumeJob::RestoreImages(_) => Err("the job is not for a volume".into()),
             VolumeJob::Inventory => Ok(JobOutcome::Inventory(self.local.inventory().await?)),
             VolumeJob::Recover { volume, claim, entry, accept_data_loss } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;

@@ -33,6 +33,12 @@ impl StoredCatalog {
         Ok(current.unwrap_or_else(|| Self { revision, catalog: ImageCatalog { owner, ..ImageCatalog::default() } }))
     }
 
+    /// The record of `owner`, even if its namespace is deleted.
+    pub fn of_owner(store: &Store, owner: &ImageOwner) -> Result<Option<Self>, Status> {
+        let stored = store.get(&record_key(&owner.namespace)).as_deref().map(Self::decode).transpose()?;
+        Ok(stored.filter(|stored| stored.catalog.owner == *owner))
+    }
+
     /// Every record, including those of deleted namespaces.
     pub fn all(store: &Store) -> Result<Vec<Self>, Status> {
         let page = store.list(&scope(), None, None, 0).map_err(|error| store_failure(&error))?;

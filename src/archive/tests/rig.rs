@@ -142,9 +142,11 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
     let open = |volume: &JobVolume| VolumeRepository::new(Arc::new(link.clone()), &volume.name, &volume.key);
     let path = |volume: &JobVolume| PathBuf::from(OsStr::from_bytes(&volume.object));
     match job {
-        VolumeJob::Survey(_) | VolumeJob::CheckTrash(_) | VolumeJob::Inventory | VolumeJob::Recover { .. } => {
-            Err(Error::Invalid("unexpected job".into()))
-        }
+        VolumeJob::Survey(_)
+        | VolumeJob::CheckTrash(_)
+        | VolumeJob::Inventory
+        | VolumeJob::Recover { .. }
+        | VolumeJob::RestoreImages(_) => Err(Error::Invalid("unexpected job".into())),
         VolumeJob::Save { backup_id, volumes } => {
             let meter = Arc::new(move |bytes| {
                 read_bytes.fetch_add(bytes, Ordering::Relaxed);

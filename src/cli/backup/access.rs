@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::progress::{PhaseProgress, describe_size};
+use crate::actors::QUORUM;
 use crate::arguments::bucket::S3Flags;
-use crate::client::{Session, escape};
+use crate::client::{JSON, Session, escape};
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::live_node;
 use shoal_api::handlers::volume_job;
@@ -110,6 +111,11 @@ impl VolumeHosts for ApiHosts<'_> {
     async fn locate(&self, volume: &str) -> Result<Option<String>, String> {
         let found = self.session.find(&format!("/api/v1/persistentvolumes/{}", escape(volume))).await;
         Ok(found.map_err(|failure| failure.message().to_owned())?.as_ref().and_then(live_node))
+    }
+
+    async fn image_node(&self) -> Result<String, String> {
+        let quorum = self.session.get(QUORUM, JSON).await.map_err(|failure| failure.message().to_owned())?;
+        Ok(quorum.get("leader").and_then(Value::as_str).ok_or("the cluster has no leader")?.to_owned())
     }
 
     fn report_progress(&self, bytes: u64) {

@@ -20,7 +20,7 @@ const MAX_PROMPTED: usize = 100;
 pub(super) struct RestoreReport {
     totals: RestoreTotals,
     changes: Vec<(RestoreAction, ObjectKey)>,
-    notes: Vec<String>,
+    pub(super) notes: Vec<String>,
     volumes: Vec<VolumeOutcome>,
     /// The objects that are not restored, each with the reason.
     pub(super) left_out: Vec<String>,

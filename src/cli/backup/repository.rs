@@ -18,7 +18,7 @@ use crate::failure::{FAILED, Failure};
 use crate::get::table::ObjectTable;
 use shoal_actors::cluster::backups::volumes;
 use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume};
-use shoal_archive::{FORGET_ADVICE, expired_forgetting, newest_versions};
+use shoal_archive::{FORGET_ADVICE, expired_forgetting, holds_images, newest_versions};
 use shoal_model::Timestamp;
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -163,11 +163,16 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
     if flags.output.is_some() {
         std::println!("{}", serde_json::to_string_pretty(&to_json(manifest))?);
     } else {
+        let namespaces = manifest.volumes.iter().filter(|volume| holds_images(&volume.name)).count();
+        let images = match namespaces {
+            0 => String::new(),
+            _ => format!(", the pushed images of {}", counted(namespaces, "namespace")),
+        };
         println!(
-            "{} backup {} is in {location}: all objects and {} of {}, {} added",
+            "{} backup {} is in {location}: all objects{images} and {} of {}, {} added",
             state(manifest),
             manifest.id,
-            counted(manifest.volumes.len(), "volume"),
+            counted(manifest.volumes.len() - namespaces, "volume"),
             describe_size(manifest.size_bytes()),
             describe_size(manifest.added_bytes())
         );
@@ -197,10 +202,11 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
 }
 
 fn to_json(manifest: &BackupManifest) -> Value {
+    let (images, volumes): (Vec<_>, Vec<_>) = manifest.volumes.iter().partition(|volume| holds_images(&volume.name));
     json!({
         "id": manifest.id, "time": manifest.time, "complete": manifest.is_complete(), "scheduled": manifest.scheduled,
         "cluster": manifest.cluster, "sizeBytes": manifest.size_bytes(), "addedBytes": manifest.added_bytes(),
-        "volumes": manifest.volumes, "missing": manifest.missing, "skipped": manifest.skipped,
+        "volumes": volumes, "images": images, "missing": manifest.missing, "skipped": manifest.skipped,
         "reduced": manifest.reduced, "firstAttempt": manifest.first_attempt,
     })
 }

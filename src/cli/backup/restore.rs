@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::access::{ApiHosts, is_repository};
+use super::images::ImageRestore;
 use super::progress::PhaseProgress;
 use super::report::RestoreReport;
 use super::survey::find_in_trash;
@@ -68,8 +69,10 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         }
         let hosts = ApiHosts::new(&session);
         let repository = chosen.as_ref().map(|chosen| chosen.repository.clone());
+        let mut images = ImageRestore::new(&hosts, chosen.as_ref());
         let mut volumes = chosen.map(|chosen| VolumeRestore::new(&hosts, chosen));
-        let (mapping, notes) = place_volumes(flags, &hosts, volumes.as_mut(), &mut backup, &mut current).await?;
+        let (mapping, notes) =
+            place_volumes(flags, &hosts, volumes.as_mut(), &mut images, &mut backup, &mut current).await?;
         // The plan for a namespace may be rejected, and that must happen before anything is paused.
         if flags.dry_run || flags.confirmation.is_needed() || namespace.is_some() {
             let preview = RestoreReport::of(&make_plan(namespace, &mut backup, &mut current, &mapping)?);
@@ -86,8 +89,9 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
             Some(volumes) => volumes.run(flags).await?,
             None => Vec::new(),
         };
+        images.transfer().await?;
         let mut run = RestoreRun::begin(&session, namespace).await?;
-        let report = run.apply(backup, &scratch, &mapping).await.inspect_err(|_| run.report_interruption())?;
+        let report = run.apply(backup, &scratch, &mapping, images).await.inspect_err(|_| run.report_interruption())?;
         if let Some(repository) = repository {
             backup_record::update(&session, repository, &path.to_string_lossy()).await;
         }
@@ -112,11 +116,12 @@ fn open(flags: &RestoreFlags, path: &Path) -> Result<(Box<dyn BackupBytes>, Opti
     Ok((backup, None))
 }
 
-/// Also returns notes about other copies of the volumes.
+/// Also returns notes about other copies of the volumes, and about pushed images.
 async fn place_volumes(
     flags: &RestoreFlags,
     hosts: &ApiHosts<'_>,
     volumes: Option<&mut VolumeRestore<'_>>,
+    images: &mut ImageRestore<'_>,
     backup: &mut Box<dyn BackupBytes>,
     current: &mut Box<dyn BackupBytes>,
 ) -> Result<(NodeMapping, Vec<String>), Failure> {
@@ -124,14 +129,16 @@ async fn place_volumes(
     let saved = VolumeInventory::read(backup)?;
     let current = VolumeInventory::read(current)?;
     let mut mapping = map_nodes(flags, &saved, &current)?;
+    let mut notes = images.plan(flags, &saved, &current);
     if let Some(volumes) = volumes {
-        let notes = volumes.plan(flags, &saved, &current, &mut mapping).await?;
+        notes.extend(volumes.plan(flags, &saved, &current, &mut mapping).await?);
         return Ok((mapping, notes));
     }
     let exists = |name: &str| current.local.get(name).is_some_and(|(_, object)| has_data(object));
     let deleted = saved.local.into_values().map(|(volume, _)| volume);
     let deleted: Vec<_> = deleted.filter(|volume| flags.includes(&volume.claim) && !exists(&volume.name)).collect();
-    Ok((mapping, find_in_trash(hosts, &deleted, &current).await))
+    notes.extend(find_in_trash(hosts, &deleted, &current).await);
+    Ok((mapping, notes))
 }
 
 fn make_plan(
@@ -217,6 +224,7 @@ impl<'a> RestoreRun<'a> {
         mut backup: Box<dyn BackupBytes>,
         scratch: &Path,
         mapping: &NodeMapping,
+        images: ImageRestore<'_>,
     ) -> Result<RestoreReport, Failure> {
         // Controllers may have written until the mark was set.
         let (_, mut current) = fetch_current(self.session, scratch).await?;
@@ -239,6 +247,7 @@ impl<'a> RestoreRun<'a> {
         for service in &reallocated {
             self.write_service(service).await?;
         }
+        images.record(&mut report).await;
         if let Some(RestoreId(id)) = self.id {
             post::<Value>(self.session, &format!("{RESTORE}/{id}/finish"), Vec::new()).await?;
         }

@@ -12,7 +12,9 @@ use super::progress::describe_size;
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
-use shoal_archive::{BackupManifest, BackupRepository, RepositoryLease, SavedVolume, choose, newest_versions};
+use shoal_archive::{
+    BackupManifest, BackupRepository, RepositoryLease, SavedVolume, choose, holds_images, newest_versions,
+};
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, json_text};
@@ -98,6 +100,10 @@ fn choose_base<'a>(flags: &RestoreFlags, backups: &'a [BackupManifest]) -> Resul
 fn elsewhere<'a>(backups: &'a [BackupManifest], base: &BackupManifest, saved: &VolumeInventory) -> Vec<Version<'a>> {
     let mut by_claim: BTreeMap<&str, Version<'a>> = BTreeMap::new();
     for (backup, volume) in newest_versions(backups, &base.cluster).into_values() {
+        // The backup's objects decide which images are restored, so another version can only fill a gap.
+        if holds_images(&volume.name) && !base.missing.iter().any(|own| own.name == volume.name) {
+            continue;
+        }
         // An earlier claim of the same name must not displace the backup's.
         let local = saved.local.values().map(|(own, _)| (&own.name, &own.claim));
         let mut bound = local.chain(base.skipped.iter().map(|own| (&own.name, &own.claim)));

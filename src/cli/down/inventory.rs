@@ -61,6 +61,23 @@ pub fn data(settings: &NodeSettings) -> Vec<String> {
     [cluster].into_iter().chain(volumes).collect()
 }
 
+/// Warns that a purge deletes pushed images. It reads only the disk, because the node may be stopped or removed.
+pub fn warn_of_pushed_images(settings: &NodeSettings) {
+    let root = settings.data.join(shoal_actors::pushed_images::blobs::DIRECTORY);
+    // The directories are named NAMESPACE_UID.
+    let owners = names_in(&root).into_iter().filter(|name| !names_in(&root.join(name)).is_empty());
+    let mut namespaces: Vec<String> = owners.filter_map(|name| Some(name.split_once('_')?.0.to_owned())).collect();
+    namespaces.dedup();
+    if !namespaces.is_empty() {
+        eprintln!(
+            "warning: node {} has pushed images of these namespaces: {}. An image that no other node and no backup has \
+             is lost with this node's data",
+            settings.name,
+            abbreviate(&namespaces)
+        );
+    }
+}
+
 /// Warns if other nodes still count this node as a member.
 pub fn warn_if_member(settings: &NodeSettings) {
     let others = other_members(settings);

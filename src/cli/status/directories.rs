@@ -3,25 +3,40 @@
 use shoal_kube::print::human_duration;
 use shoal_plan::cluster::backups::BackupStatus;
 use shoal_plan::cluster::manifests::ManifestStatus;
-use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::cluster::status::certificates::CertificateStatus;
+use shoal_plan::cluster::status::{ImageCopies, StatusReport};
 use shoal_plan::storage::coverage::BackupCoverage;
 
-/// The most volumes that the text output names.
+/// The most volumes, and images, that the text output names.
 const MAX_VOLUME_LINES: usize = 5;
 
 /// Prints the lines, if the cluster uses these features.
 pub fn print(report: &StatusReport) {
     let backups = report.backups.as_ref().map(backup_lines).unwrap_or_default();
     let volumes = report.volume_backups.as_ref().map(volume_lines).unwrap_or_default();
+    let images = report.pushed_images.as_ref().map(image_lines).unwrap_or_default();
     let manifests = report.manifests.as_ref().map(manifest_lines).unwrap_or_default();
     let certificates = report.certificates.as_ref().map(CertificateStatus::lines).unwrap_or_default();
-    for (label, lines) in [("Backups", backups), ("Volumes", volumes), ("Manifests", manifests), ("TLS", certificates)]
-    {
+    for (label, lines) in [
+        ("Backups", backups),
+        ("Volumes", volumes),
+        ("Images", images),
+        ("Manifests", manifests),
+        ("TLS", certificates),
+    ] {
         for (index, line) in lines.iter().enumerate() {
             println!("{:<10}{line}", if index == 0 { label } else { "" });
         }
     }
+}
+
+fn image_lines(images: &ImageCopies) -> Vec<String> {
+    let mut lines = vec![format!("{} pushed, {} with too few copies", images.total, images.lacking)];
+    for (count, state) in [(0, "no reachable node has it"), (1, "only one reachable node has it")] {
+        let named = images.copies.iter().filter(|(_, copies)| **copies == count);
+        lines.extend(named.take(MAX_VOLUME_LINES).map(|(image, _)| format!("{image}: {state}")));
+    }
+    lines
 }
 
 fn backup_lines(backups: &BackupStatus) -> Vec<String> {

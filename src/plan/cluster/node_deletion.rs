@@ -108,8 +108,8 @@ impl MemberRemoval {
             }
             Self::Retained(volumes) => {
                 let message = format!(
-                    "The Node was deleted, but the node stays a member because it has bound local volumes, such as \
-                     {}. If the machine is gone, run `shoal leave {node}`",
+                    "The Node was deleted, but the node stays a member because it has bound local volumes or the \
+                     last copy of a pushed image, such as {}. If the machine is gone, run `shoal leave {node}`",
                     volumes.first()?
                 );
                 (true, "MemberRetained", message)

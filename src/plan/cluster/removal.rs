@@ -120,6 +120,9 @@ pub struct DrainProgress {
     pub local_volumes: Vec<String>,
     /// The VolumeSnapshots whose data is on the node, as `namespace/name`.
     pub volume_snapshots: Vec<String>,
+    /// The pushed images whose last reachable copy is on the node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pushed_images: Vec<String>,
     /// After [`DrainStep::Volumes`]: the local volumes that are on the node or leaving it.
     pub volumes: Vec<LocalVolumeStatus>,
     /// After `Check` or `Inspect` of a live node. Older nodes drop the field.

@@ -27,6 +27,17 @@ pub fn printable(text: &str) -> String {
     kept.replace(char::is_control, " ")
 }
 
+/// The copies of the pushed images.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageCopies {
+    pub total: usize,
+    /// The number of images that are on too few reachable nodes.
+    pub lacking: usize,
+    /// The reachable copies of those with the fewest, by reference.
+    pub copies: BTreeMap<String, usize>,
+}
+
 /// The response of `/shoal/v1/status`: the fields of `/shoal/v1/quorum`, and more.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -55,6 +66,9 @@ pub struct StatusReport {
     /// The backups of local volumes, which do not affect the verdict. `None` without such volumes, and on a worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_backups: Option<BackupCoverage>,
+    /// The pushed images, which do not affect the verdict. `None` if there are none, and on a worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pushed_images: Option<ImageCopies>,
     /// The manifests directories; `None` if all are empty, and on a worker.
     pub manifests: Option<ManifestStatus>,
     /// The certificates of Ingresses and Gateways; `None` if there are none, and on a worker.

@@ -25,6 +25,7 @@ use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::is_allocation;
 use shoal_plan::cluster::restore::snapshots::{KeptSnapshots, is_snapshot_api};
 use shoal_plan::cluster::restore::{is_builtin_address, is_settings, keeps_service_range, may_touch, same};
+use shoal_procedure::image_catalog;
 use shoal_store::backup::{Error, Object};
 
 /// How many objects a restore changes and leaves.
@@ -179,6 +180,10 @@ impl RestorePlan {
     }
 
     fn add(&mut self, context: &Context, key: ObjectKey, saved: Option<&Object>, current: Option<&Object>) {
+        // The client merges the catalogs of pushed images after the objects.
+        if &*key.resource == image_catalog::RESOURCE {
+            return;
+        }
         if !may_touch(&key) || token_keys::is_record(&key) || (saved.is_none() && is_settings(&key)) {
             self.totals.own += 1;
             return;

@@ -23,6 +23,7 @@ use shoal_plan::cluster::restore::mapping;
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::{RestoreScope, holder, is_allocation};
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE, is_mark, mark_key};
+use shoal_procedure::image_catalog;
 use shoal_store::{self as store, Expect, Op, OpAction, Store, Txn, level};
 use shoal_world::task::spawn_bounded;
 
@@ -210,7 +211,7 @@ impl Applier<'_> {
         for RestoreWrite { key, value } in writes {
             let expect = check_scope(store, &scope, key, value.as_deref())?;
             // An older client takes the record for an ordinary object, and would replace or delete it.
-            if token_keys::is_record(key) {
+            if token_keys::is_record(key) || &*key.resource == image_catalog::RESOURCE {
                 continue;
             }
             if let Some(saved) = value.as_deref().filter(|_| token_keys::is_secret(key) && scope.namespace().is_none())

@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{AuthorityService, refused};
+use crate::pushed_images::copies::last_copies;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -57,6 +58,7 @@ impl AuthorityService {
                 if progress.is_live {
                     progress.obstacles = super::evacuation::obstacles(&self.store, &self.cache.snapshot(), node).await;
                 }
+                progress.pushed_images = self.last_image_copies(node)?;
                 progress.volume_snapshots = self.volume_snapshots(node)?;
                 let snapshot = self.cache.snapshot();
                 for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
@@ -119,6 +121,11 @@ impl AuthorityService {
         let contents = objects.filter_map(|object| SnapshotContent::of(&object).ok());
         let own = contents.filter(|content| content.handle.as_ref().is_some_and(|handle| *handle.node == *node.0));
         Ok(own.map(|content| content.snapshot_key()).map(|key| format!("{}/{}", key.namespace, key.name)).collect())
+    }
+
+    pub(super) fn last_image_copies(&self, node: &NodeId) -> Result<Vec<String>, Status> {
+        let view = self.view.borrow().clone();
+        last_copies(&self.store, &node.0, &|other| view.reaches(&NodeId(other.into())))
     }
 
     pub(super) fn local_volumes(&self, node: &NodeId) -> Result<Vec<String>, Status> {

@@ -104,7 +104,8 @@ impl AuthorityService {
     }
 
     async fn remove_deleted_node(&self, node: &NodeId) -> Result<MemberRemoval, Rejection> {
-        let volumes = self.local_volumes(node).map_err(refused)?;
+        let mut volumes = self.local_volumes(node).map_err(refused)?;
+        volumes.extend(self.last_image_copies(node).map_err(refused)?);
         if !volumes.is_empty() {
             return Ok(MemberRemoval::Retained(volumes));
         }

@@ -230,6 +230,10 @@ impl VolumeHosts for ReplicaWriter {
         Ok(Box::new(tokio::io::join(stream.receive, stream.send)))
     }
 
+    async fn image_node(&self) -> Result<String, String> {
+        Ok(self.node())
+    }
+
     async fn locate(&self, volume: &str) -> Result<Option<String>, String> {
         let Some(record) = self.store().get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", volume)) else {
             return Ok(None);

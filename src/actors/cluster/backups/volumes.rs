@@ -5,14 +5,16 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::Value;
 
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupRepository, Error, HostedVolume};
 use shoal_archive::{Expiry, OmittedVolume, VolumeHosts, expired};
 use shoal_kube::json::{is_true, list, text};
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, Timestamp};
+use shoal_model::{CollectTree as _, Timestamp, json_text};
 use shoal_plan::cluster::restore::{is_mark, mapping};
+use shoal_procedure::image_catalog::{self, ImageCatalog};
 use shoal_store::backup::{self, BackupReader};
 use shoal_world::task::spawn_blocking;
 
@@ -26,13 +28,23 @@ pub struct VolumeInventory {
     pub local: BTreeMap<String, (HostedVolume, Value)>,
     /// For each node, whether any pod may run on it.
     pub nodes: BTreeMap<String, bool>,
+    /// The UID of each namespace.
+    pub namespaces: BTreeMap<String, String>,
+    /// The catalogs of pushed images, also those of deleted namespaces.
+    pub images: Vec<ImageCatalog>,
+    /// The catalogs that cannot be decoded.
+    unreadable: Vec<OmittedVolume>,
     other: Vec<OmittedVolume>,
     /// The claims of each pod that has several.
     claim_sets: BTreeSet<BTreeSet<String>>,
     /// The PersistentVolume and the name of each excluded claim.
     excluded: BTreeSet<(String, String)>,
-    cluster: String,
     is_being_restored: bool,
+}
+
+#[derive(Deserialize)]
+struct CatalogRecord {
+    catalog: ImageCatalog,
 }
 
 impl VolumeInventory {
@@ -55,11 +67,25 @@ impl VolumeInventory {
                 let is_tainted =
                     list(&node, "/spec/taints").iter().any(|taint| text(taint, "/effect").starts_with("No"));
                 inventory.nodes.insert(key.name.to_string(), !is_tainted && !is_true(&node, "/spec/unschedulable"));
-            } else if key.is(id::NAMESPACES) && &*key.name == "kube-system" {
-                text(&parse(), "/metadata/uid").clone_into(&mut inventory.cluster);
+            } else if key.is(id::NAMESPACES) {
+                inventory.namespaces.insert(key.name.to_string(), text(&parse(), "/metadata/uid").to_owned());
+            } else if &*key.resource == image_catalog::RESOURCE {
+                match json_text::read::<CatalogRecord>(&object.value) {
+                    Ok(record) => inventory.images.push(record.catalog),
+                    Err(error) => inventory.unreadable.push(OmittedVolume {
+                        name: key.to_string(),
+                        claim: key.name.to_string(),
+                        reason: error.to_string(),
+                    }),
+                }
             }
         }
         Ok(inventory)
+    }
+
+    /// The catalogs of the namespaces that exist.
+    pub fn live_images(&self) -> impl Iterator<Item = &ImageCatalog> {
+        self.images.iter().filter(|catalog| self.namespaces.get(&catalog.owner.namespace) == Some(&catalog.owner.uid))
     }
 
     /// Whether an annotation on its claim excludes the volume from backups.
@@ -124,7 +150,7 @@ impl VolumeInventory {
     }
 }
 
-/// Writes `objects` and the data of their local volumes to `repository`. The result may be a partial backup.
+/// Writes `objects`, their local volumes and their pushed images to `repository`. The result may be a partial backup.
 ///
 /// If the last backup is partial and began after `retry_since`, only the volumes that it lacks are saved.
 pub async fn back_up(
@@ -143,9 +169,17 @@ pub async fn back_up(
         return Err(Error::Invalid("a restore is in progress; finish or abandon it first".into()));
     }
     inventory.skip_excluded();
-    let groups = inventory.groups();
-    let VolumeInventory { cluster, other: skipped, .. } = inventory;
-    let manifest = BackupManifest { time: time.rfc3339_micro(), cluster, scheduled, skipped, ..Default::default() };
+    let mut groups = inventory.groups();
+    if !inventory.images.is_empty() {
+        let node = hosts.image_node().await.map_err(io::Error::other)?;
+        for catalog in inventory.live_images() {
+            groups.push(vec![HostedVolume::of_images(catalog, &node)?]);
+        }
+    }
+    let cluster = inventory.namespaces.remove("kube-system").unwrap_or_default();
+    let VolumeInventory { other: skipped, unreadable: missing, .. } = inventory;
+    let manifest =
+        BackupManifest { time: time.rfc3339_micro(), cluster, scheduled, missing, skipped, ..Default::default() };
     let shared = repository.clone();
     let coordinator = BackupCoordinator::new(hosts, repository.clone(), blocking(move || shared.lease()).await?);
     let order = BackupOrder { objects, groups, manifest };

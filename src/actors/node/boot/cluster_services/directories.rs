@@ -7,6 +7,7 @@ use crate::cluster::replica_writes::ReplicaWriter;
 use crate::cluster::volume_coverage::CoverageMetrics;
 use crate::node::Core;
 use crate::node::boot::mesh_stack::MeshStack;
+use crate::pushed_images::copies::ImageCopyMetrics;
 use crate::supervisor::Child;
 
 impl ClusterServices<'_> {
@@ -22,6 +23,8 @@ impl ClusterServices<'_> {
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(metrics)));
         let coverage = CoverageMetrics { store: core.registry.store().clone(), clock: self.world.clock.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(coverage)));
+        let images = ImageCopyMetrics { store: core.registry.store().clone(), mesh: body.mesh.clone() };
+        core.service.metrics.extend(|registry| registry.register_collector(Box::new(images)));
         let backups = Backups { writer, live: body.live.clone(), settings: self.settings.live() };
         manifests.into_iter().chain([backups.child()]).collect()
     }
