@@ -153,7 +153,13 @@ impl<'a> ModelKey<'a> {
         }
         let children = self.children();
         let is_partly_used = next_used.is_some_and(|used| used.starts_with(&self.path));
-        if !children.is_empty() && (is_partly_used || self.path.len() < 3 || self.name() == "deploy") {
+        // These apply by being present, so only their options can be ignored.
+        let is_group = match self.path.as_slice() {
+            [] | [_] | [_, _] => true,
+            [_, _, key] | [_, _, key, _] => key == "networks" || key == "deploy",
+            _ => self.name() == "bind",
+        };
+        if !children.is_empty() && (is_partly_used || is_group) {
             children.iter().for_each(Self::report_unused);
         } else {
             self.note(&format!("ignored: {}", reason_for_ignoring(self.name())));

@@ -98,7 +98,12 @@ impl<'a> ProjectStorage<'a> {
                 "apiVersion": "v1",
                 "kind": "PersistentVolumeClaim",
                 "metadata": { "name": name, "annotations": { "local.shoal.dev/pinned": pinned } },
-                "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": size } } },
+                "spec": {
+                    "accessModes": ["ReadWriteOnce"],
+                    "resources": { "requests": { "storage": size } },
+                    // The default class may be network storage, which ties a pod to no node.
+                    "storageClassName": pinned.map(|_| "local"),
+                },
             })
         };
         self.sizes.iter().map(claim).collect()

@@ -92,7 +92,7 @@ fn unapplied_keys_are_named_with_file_and_line() {
     for (keys, path, is_error) in [
         ("ulimits: {nproc: 5}", "ulimits", false),
         ("deploy: {resources: {limits: {memory: 1g, pids: 5}}}", "deploy.resources.limits.pids", false),
-        ("networks: {back: {aliases: [x], ipv4_address: 10.0.0.1}}", "networks.back.ipv4_address", false),
+        ("networks: {back: {ipv4_address: 10.0.0.1}}", "networks.back.ipv4_address", false),
         ("security_opt: [no-new-privileges, 'label:disable']", "security_opt.1", false),
         ("volumes: ['./site:/x']", "volumes.0", false),
         ("volumes: ['./big:/x']", "volumes.0", true),
