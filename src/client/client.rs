@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use http::{Method, Request, header};
 use hyper_util::client::proxy::matcher::Matcher;
-use hyper_util::client::proxy::matcher::Matcher;
 use kube::Client;
 use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -173,8 +172,6 @@ async fn resolve_config(
     server: Option<http::Uri>,
     namespace: Option<String>,
 ) -> Result<kube::Config, Failure> {
-    let names_proxy =
-        config.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|cluster| cluster.proxy_url.is_some());
     let clusters = config.clusters.iter().filter_map(|named| named.cluster.as_ref());
     let named_proxies: Vec<http::Uri> =
         clusters.filter_map(|cluster| cluster.proxy_url.as_ref()?.parse().ok()).collect();
@@ -183,10 +180,6 @@ async fn resolve_config(
     config.default_retry = false;
     if let Some(server) = server {
         config.cluster_url = server;
-    }
-    // kube applies HTTPS_PROXY without looking at NO_PROXY.
-    if !names_proxy && Matcher::from_env().intercept(&config.cluster_url).is_none() {
-        config.proxy_url = None;
     }
     if let Some(namespace) = namespace {
         config.default_namespace = namespace;

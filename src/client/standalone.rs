@@ -28,7 +28,7 @@ enum Arguments {
 /// Runs the command line of this process.
 pub fn run(commit: Option<&'static str>) -> ExitCode {
     commit.into_iter().for_each(shoal_model::version::set_commit);
-    let _ = rustls::crypto::CryptoProvider::clone(&shoal_tls::provider()).install_default();
+    let _ = rustls::crypto::ring::default_provider().install_default();
     #[cfg(unix)]
     crate::reader::end_quietly_without();
     let result = match help::parse(command(), std::env::args_os().collect()) {

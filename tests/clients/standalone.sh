@@ -19,6 +19,7 @@ download() { curl -sS --noproxy '*' --retry 30 --retry-delay 1 --retry-connrefus
 mkdir root
 cp "$(command -v busybox)" root
 echo 'pushed page' >root/index.html
+echo '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}, "data": {"text": "kept"}}' >root/notes.json
 tar -C root -cf layer.tar .
 jq -n --arg architecture "$(dpkg --print-architecture)" --arg layer "sha256:$(sha256sum <layer.tar | cut -c1-64)" \
   '{os: "linux", $architecture, rootfs: {type: "layers", diff_ids: [$layer]}}' >config.json
@@ -51,9 +52,8 @@ background+=($!)
 download --output /dev/null http://127.0.0.1:19780/
 download --fail --location --cookie-jar cookies --compressed "$(grep -om1 'http://[^ ]*' url)" | grep -ci '<html'
 
-echo '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "notes"}, "data": {"text": "kept"}}' >notes.json
-prints notes plan -f notes.json
-prints notes apply -f notes.json
+prints notes plan -f root/notes.json
+no_proxy='*' prints notes apply -f http://127.0.0.1:18000/notes.json
 prints deleted delete configmap/notes
 prints notes undo configmap/notes
 prints kept get configmap/notes -o yaml
@@ -61,4 +61,4 @@ prints web compose down
 prints removed image rm --pushed app:1
 
 if "$shoal" up 2>refusal; then exit 1; fi
-grep node refusal
+grep 'needs the full binary' refusal

@@ -150,7 +150,10 @@ pub(super) fn spool(input: &mut dyn Read) -> io::Result<File> {
     let plain: Box<dyn Read> = match Compression::of(&magic) {
         Compression::None => Box::new(input),
         Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(input)),
+        #[cfg(any(test, feature = "full"))]
         Compression::Zstd => Box::new(zstd::Decoder::new(input)?),
+        #[cfg(not(any(test, feature = "full")))]
+        Compression::Zstd => return Err(io::Error::other("it is compressed with zstd; pipe it through `zstd -dc`")),
     };
     let file = temporary_file()?;
     let mut writer = BufWriter::with_capacity(1 << 20, file.try_clone()?);

@@ -5,10 +5,14 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+#[cfg(not(any(test, feature = "full")))]
+use http::Uri as Url;
+#[cfg(any(test, feature = "full"))]
 use reqwest::Url;
 
 use crate::failure::Failure;
 
+const ADVICE: &str = "download the file and pass its path";
 /// Maximum number of manifest files in the directories of one command.
 const MAX_FILES: usize = 10_000;
 /// Maximum size of a file or of standard input.
@@ -40,7 +44,12 @@ impl fmt::Display for Source {
             Self::StandardInput => f.write_str("standard input"),
             Self::File(path) => write!(f, "{}", path.display()),
             // The user info and the query can contain credentials.
-            Self::Url(url) => write!(f, "{}{}", url.origin().ascii_serialization(), url.path()),
+            Self::Url(url) => {
+                let text = url.to_string();
+                let (scheme, rest) = text.split_once("://").unwrap_or_default();
+                let host = rest.split(['/', '?']).next().and_then(|authority| authority.rsplit('@').next());
+                write!(f, "{scheme}://{}{}", host.unwrap_or_default(), url.path())
+            }
         }
     }
 }
@@ -50,7 +59,10 @@ impl Source {
         match self {
             Self::StandardInput => read_limited(std::io::stdin()),
             Self::File(path) => read_limited(std::fs::File::open(path)?),
+            #[cfg(any(test, feature = "full"))]
             Self::Url(url) => download(url, DOWNLOAD_LIMITS).await,
+            #[cfg(not(any(test, feature = "full")))]
+            Self::Url(url) => download_with_curl(url, DOWNLOAD_LIMITS).await,
         }
     }
 }
@@ -116,8 +128,37 @@ fn read_limited(reader: impl Read) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
+/// The client-only binary has no HTTP client with redirects and proxies. macOS and Windows include curl.
+#[cfg(any(test, not(feature = "full")))]
+pub(super) async fn download_with_curl(url: &Url, limits: DownloadLimits) -> Result<Vec<u8>, Failure> {
+    use std::process::Stdio;
+
+    use tokio::io::AsyncReadExt as _;
+
+    let url = url.to_string();
+    let [idle, total] = [limits.idle_timeout, limits.total_timeout].map(|time| time.as_secs().max(1).to_string());
+    let mut command = tokio::process::Command::new("curl");
+    command.args(["--disable", "--silent", "--show-error", "--fail", "--globoff", "--location", "--max-redirs", "10"]);
+    command.args(["--proto", if url.starts_with("https:") { "=https" } else { "=http,https" }]);
+    command.args(["--connect-timeout", &idle, "--speed-time", &idle, "--max-time", &total, "--url", &url]);
+    let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn();
+    let mut curl = spawned.map_err(|error| Failure::new(format!("failed to run curl: {error}; {ADVICE}")))?;
+    let mut bytes = Vec::new();
+    if let Some(stdout) = curl.stdout.take() {
+        stdout.take(limits.max_bytes as u64 + 1).read_to_end(&mut bytes).await?;
+    }
+    if bytes.len() > limits.max_bytes {
+        return Err(Failure::new(format!("the response is larger than {} MiB; {ADVICE}", limits.max_bytes >> 20)));
+    }
+    let output = curl.wait_with_output().await?;
+    if !output.status.success() {
+        return Err(Failure::new(format!("the download failed: {}", String::from_utf8_lossy(&output.stderr).trim())));
+    }
+    Ok(bytes)
+}
+
+#[cfg(any(test, feature = "full"))]
 pub(super) async fn download(url: &Url, limits: DownloadLimits) -> Result<Vec<u8>, Failure> {
-    const ADVICE: &str = "download the file and pass its path";
     let describe = |error: reqwest::Error| {
         if error.is_timeout() {
             return Failure::new(format!("the download timed out; {ADVICE}"));

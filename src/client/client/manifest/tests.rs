@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::objects::ParsedFile;
-use super::source::{DownloadLimits, download, expand};
+use super::source::{DownloadLimits, download, download_with_curl, expand};
 use super::with_definitions;
 use shoal_document::pointer::text;
 
@@ -157,10 +157,11 @@ async fn downloads_are_limited_in_size_time_and_redirects() {
                 connections.push(connection);
             }
         };
-        let outcome = tokio::select! {
+        let (outcome, with_curl) = tokio::select! {
             () = serve => panic!("the client does not stop"),
-            result = download(&url, limits) => result,
+            result = async { (download(&url, limits).await, download_with_curl(&url, limits).await) } => result,
         };
+        assert_eq!(with_curl.as_ref().ok(), outcome.as_ref().ok(), "{response}: {with_curl:?}");
         let outcome =
             outcome.map_or_else(|failure| failure.message().to_owned(), |bytes| String::from_utf8(bytes).unwrap());
         assert!(outcome.contains(expected), "{response}: {outcome}");
