@@ -53,7 +53,12 @@ async fn dispatch(flags: &ImageFlags) -> Result<ExitCode, Failure> {
                 print(&images);
             }
         }
-        ImageCommand::Import { archive, .. } => import(&run()?, &ArchiveInput::open(archive)?).await?,
+        ImageCommand::Import { archive, .. } => {
+            let node = started::settings(flags.node.config.as_deref(), data)?;
+            let mut archive = ArchiveInput::open(archive)?;
+            let _exposed = archive.expose_to_sandbox(&node.data)?;
+            import(&node.run, &archive).await?;
+        }
         ImageCommand::Pull { names } => return Ok(pull(&run()?, names).await),
         ImageCommand::Prune { all, dry_run, output } => return prune(&run()?, *all, *dry_run, output).await,
         ImageCommand::Rm(remove) => {

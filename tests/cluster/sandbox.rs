@@ -41,7 +41,12 @@ const WITH_CONTAINERS: &str = r#"
   kubectl expose pod web --type=LoadBalancer --port=8080
   kubectl wait --for=condition=Ready --timeout=180s pod/web
   timeout 90 sh -c 'until curl -sm 2 "$SANDBOX_ADDRESS:8080" | grep hello; do sleep 0.2; done'
-  "$0" image list
+  cd "$SHOAL_DATA/.."
+  tar -cf layer resolv.conf
+  printf '{"rootfs": {"type": "layers", "diff_ids": ["sha256:%.64s"]}}' "$(sha256sum layer)" >config
+  echo '[{"Config": "config", "RepoTags": ["piped:1"], "Layers": ["layer"]}]' >manifest.json
+  tar -c layer config manifest.json | "$0" image import -
+  "$0" image list | grep piped
 } >&2
 echo "$KUBECONFIG"
 exec sleep 3600

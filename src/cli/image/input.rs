@@ -17,7 +17,7 @@ pub struct ArchiveInput {
     /// The path by which this process and the node process can open it.
     pub path: PathBuf,
     /// The copy of a stream. It is unlinked, so that an interrupted command leaves nothing behind.
-    _copy: Option<File>,
+    copy: Option<File>,
 }
 
 impl ArchiveInput {
@@ -35,7 +35,7 @@ impl ArchiveInput {
         } else if !argument.exists() || argument.is_dir() {
             return Err(failed("no such file"));
         } else if argument.is_file() && !is_descriptor {
-            return Ok(Self { name, path: std::path::absolute(argument)?, _copy: None });
+            return Ok(Self { name, path: std::path::absolute(argument)?, copy: None });
         } else {
             File::open(argument).and_then(|mut pipe| copy_stream(&mut pipe))
         };
@@ -44,7 +44,19 @@ impl ArchiveInput {
             return Err(failed("it is empty; check the command that writes the archive"));
         }
         let path = fs::canonicalize("/proc/self")?.join("fd").join(copy.as_raw_fd().to_string());
-        Ok(Self { name, path, _copy: Some(copy) })
+        Ok(Self { name, path, copy: Some(copy) })
+    }
+
+    /// A sandbox node cannot see this process in `/proc`, so it gets a stream as a file in its `data` directory.
+    /// The file exists until the result is dropped.
+    pub fn expose_to_sandbox(&mut self, data: &Path) -> io::Result<Option<tempfile::TempPath>> {
+        if self.copy.is_none() || !data.join(crate::down::SANDBOX_MARKER).exists() {
+            return Ok(None);
+        }
+        let named = tempfile::NamedTempFile::new_in(data)?.into_temp_path();
+        fs::copy(&self.path, &named)?;
+        self.path = named.to_path_buf();
+        Ok(Some(named))
     }
 
     /// Returns a warning for each of the nodes' `architectures` that cannot run one of the images.
