@@ -37,6 +37,8 @@ use shoal_actors::node::boot::ADMIN_KUBECONFIG;
 const GRACE_SECONDS: u32 = 10;
 /// Maximum number of generations of the command's descendants that are killed.
 const MAX_GENERATIONS: usize = 64;
+/// Prefixes of variables that some clients prefer to `KUBECONFIG`. In a CI job that is a pod, they name a real cluster.
+const OTHER_CLUSTER: [&str; 3] = ["KUBERNETES_SERVICE_", "KUBERNETES_MASTER", "HELM_KUBE"];
 
 /// Runs the command. The process must have only one thread.
 pub fn run(flags: &SandboxFlags) -> Result<ExitCode, Failure> {
@@ -44,7 +46,8 @@ pub fn run(flags: &SandboxFlags) -> Result<ExitCode, Failure> {
     if flags.runs_containers() && !geteuid().is_root() {
         return Err(Failure::new("running containers needs root: use sudo, or --hollow to simulate them"));
     }
-    let handled: SigSet = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD, Signal::SIGALRM].into_iter().collect();
+    let handled: SigSet =
+        [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM, Signal::SIGCHLD, Signal::SIGALRM].into_iter().collect();
     handled.thread_block()?;
     let (socket, supervisor_socket) = UnixStream::pair()?;
     // SAFETY: no other thread exists, so the child inherits no lock that is held.
@@ -110,6 +113,11 @@ fn user_command(name: &OsString, access: &SandboxAccess) -> Command {
     let mut command = Command::new(name);
     for (variable, _) in crate::up::environment().iter().filter(|(variable, _)| is_setting(variable)) {
         command.env_remove(variable);
+    }
+    for (variable, _) in std::env::vars_os() {
+        if OTHER_CLUSTER.iter().any(|prefix| variable.to_string_lossy().starts_with(prefix)) {
+            command.env_remove(variable);
+        }
     }
     command.env("KUBECONFIG", access.data.join(ADMIN_KUBECONFIG));
     // Commands about the local node must not reach the host's own.

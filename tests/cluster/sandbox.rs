@@ -30,6 +30,7 @@ test "$(kubectl get pods,replicasets --as=ann -o 'jsonpath={.items[*].status.pha
 test "$(kubectl get deployment web -o 'jsonpath={.status}')" = '{}'
 HTTPS_PROXY=http://127.0.0.1:9 "$0" get pods
 "$0" down 2>&1 | grep 'belongs to a sandbox'
+test -z "$KUBERNETES_SERVICE_HOST"
 sleep 3600 &
 exit 7
 "#;
@@ -108,7 +109,8 @@ fn sandbox_with_containers_is_removed_after_sigkill() {
 fn sandbox(parent: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(SHOAL);
     command.arg("sandbox").args(arguments).env("TMPDIR", parent).stdin(Stdio::null());
-    // The sandbox must ignore both.
+    // The sandbox must ignore these.
+    command.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
     command.env("SHOAL_AGENT_MAX_PODS", "invalid").env("KUBECONFIG", parent.join("kubeconfig"));
     command
 }

@@ -92,7 +92,13 @@ pub async fn remove(bridge: &str) -> Result<(), Failure> {
 
 /// Writes the nodes' `resolv.conf`, which bypasses systemd-resolved on the host's loopback address.
 pub fn write_resolv_conf(path: &Path) -> std::io::Result<()> {
-    std::fs::write(path, MachineNames::of_machine().resolv_conf())
+    let text = MachineNames::of_machine().resolv_conf();
+    if shoal_plan::pod::etc::asks_loopback_only(&text) {
+        warn(
+            "the nodes cannot reach the name server on the host's loopback address; use `shoal image push` for images",
+        );
+    }
+    std::fs::write(path, text)
 }
 
 /// For the host's firewall, the nodes are like pods behind a pod bridge.
