@@ -4,8 +4,10 @@
 //! a project in the cluster.
 
 mod builder;
+mod crashes;
 mod deployed;
 mod flags;
+mod follow;
 mod local;
 mod status;
 mod up;
@@ -17,8 +19,8 @@ use serde_json::{Value, json};
 
 use self::deployed::{CLAIM, DeployedProject};
 pub use self::flags::ComposeFlags;
-use self::flags::{ComposeCommand, ComposeConfigFlags, ComposeDownFlags, ComposeExecFlags, ComposeLogsFlags};
-use crate::arguments::objects::{ExecFlags, LogsFlags};
+use self::flags::{ComposeCommand, ComposeConfigFlags, ComposeDownFlags, ComposeExecFlags};
+use crate::arguments::objects::ExecFlags;
 use crate::client;
 use crate::failure::Failure;
 use crate::{exec, logs};
@@ -31,7 +33,7 @@ pub fn run(flags: &ComposeFlags) -> Result<ExitCode, Failure> {
         ComposeCommand::Up(options) => client::run(up::run(flags, options))?,
         ComposeCommand::Down(options) => client::run(down(flags, options))?,
         ComposeCommand::Ps(options) => client::run(status::print_pods(flags, options))?,
-        ComposeCommand::Logs(options) => return client::run(print_logs(flags, options)),
+        ComposeCommand::Logs(options) => return client::run(follow::print_logs(flags, options)),
         ComposeCommand::Exec(options) => return exec::run(&client::run(resolve_exec(flags, options))?),
         ComposeCommand::Config(options) => print_config(flags, options)?,
         ComposeCommand::Convert { format } => client::run(convert(flags, format))?,
@@ -62,30 +64,20 @@ async fn down(flags: &ComposeFlags, options: &ComposeDownFlags) -> Result<(), Fa
         is_deleted
     });
     // Pods need their Services and NetworkPolicies until they have stopped.
-    let (workloads, others): (Vec<_>, Vec<_>) = objects.iter().partition(|object| deployed::is_workload(object));
+    let (workloads, mut others): (Vec<_>, Vec<_>) = objects.iter().partition(|object| deployed::is_workload(object));
     deployed.delete(&workloads, options.wait_timeout).await?;
+    if options.volumes {
+        // The server would accept the deletion of a claim in use, and destroy the data when its last pod stops.
+        let users = deployed.list_claim_users().await?;
+        others.retain(|object| {
+            let user = users.get(text(object, "/metadata/name")).filter(|_| text(object, "/kind") == CLAIM);
+            if let Some(user) = user {
+                println!("{} kept: {user} uses it", deployed::reference(object));
+            }
+            user.is_none()
+        });
+    }
     deployed.delete(&others, options.wait_timeout).await
-}
-
-async fn print_logs(flags: &ComposeFlags, options: &ComposeLogsFlags) -> Result<ExitCode, Failure> {
-    let tail = (options.tail != "all").then(|| options.tail.parse::<u64>()).transpose();
-    let log_flags = LogsFlags {
-        client: flags.client.clone(),
-        target: None,
-        deleted: false,
-        uid: None,
-        selector: None,
-        prefix: !options.no_log_prefix,
-        container: None,
-        follow: options.follow,
-        previous: false,
-        tail: tail.map_err(|_| Failure::usage("--tail takes a number of lines, or `all`"))?,
-        since: options.since,
-        timestamps: options.timestamps,
-    };
-    let (name, _) = local::identify(flags, &options.services)?;
-    let deployed = DeployedProject::open(&flags.client, &name).await?;
-    logs::print_selected(&deployed.session, &log_flags, &deployed.selector(&options.services)).await
 }
 
 /// Selects a running pod of the service, and returns the equivalent flags of `shoal exec`.
@@ -107,8 +99,28 @@ async fn resolve_exec(flags: &ComposeFlags, options: &ComposeExecFlags) -> Resul
         stdin: true,
         // A terminal would corrupt redirected output, such as a database dump.
         tty: options.tty || (!options.no_tty && std::io::stdin().is_terminal() && std::io::stdout().is_terminal()),
-        command: options.command.clone(),
+        command: wrap_command(options.workdir.as_deref(), &options.env, &options.command),
     })
+}
+
+/// The exec API takes neither a directory nor variables, so the container's `sh` and `env` set them.
+fn wrap_command(directory: Option<&str>, variables: &[String], command: &[String]) -> Vec<String> {
+    let mut words = Vec::new();
+    if let Some(directory) = directory {
+        words.extend(["sh", "-c", "cd -- \"$1\" && shift && exec \"$@\"", "sh", directory].map(str::to_owned));
+    }
+    if !variables.is_empty() {
+        words.extend(["env", "--"].map(str::to_owned));
+    }
+    for variable in variables {
+        if variable.contains('=') {
+            words.push(variable.clone());
+        } else if let Ok(value) = std::env::var(variable) {
+            words.push(format!("{variable}={value}"));
+        }
+    }
+    words.extend_from_slice(command);
+    words
 }
 
 fn print_config(flags: &ComposeFlags, options: &ComposeConfigFlags) -> Result<(), Failure> {
@@ -149,4 +161,19 @@ fn print_document(document: &Value, format: &str) -> Result<(), Failure> {
         std::print!("{}", serde_saphyr::to_string(document)?);
     }
     Ok(())
+}
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compose_exec_sets_the_directory_and_variables() {
+        let command = ["sh", "-c", "echo \"$PWD $A ${NOT_SET-unset}\""].map(str::to_owned);
+        assert_eq!(wrap_command(None, &[], &command), command);
+        let words = wrap_command(Some("/usr"), &["A=b  $c", "NOT_SET"].map(str::to_owned), &command);
+        let output = std::process::Command::new(&words[0]).args(&words[1..]).output().unwrap();
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), "/usr b  $c unset\n");
+    }
 }

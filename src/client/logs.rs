@@ -23,7 +23,7 @@ use shoal_model::well_known::ALL_PODS;
 /// Lines per pod with `--selector` and without `--tail`, as in kubectl.
 const SELECTOR_TAIL: u64 = 10;
 /// Maximum number of pods whose logs are followed at the same time.
-const MAX_FOLLOWED: usize = 50;
+pub const MAX_FOLLOWED: usize = 50;
 /// A longer line is split, so that a container that never writes a newline cannot exhaust memory.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
@@ -103,7 +103,7 @@ async fn print_deleted(session: &Session, flags: &LogsFlags) -> Result<ExitCode,
 }
 
 /// Prints one log. `query` holds further parameters, each followed by `&`.
-async fn print(session: &Session, flags: &LogsFlags, pod: &str, query: &str) -> Result<(), Failure> {
+pub async fn print(session: &Session, flags: &LogsFlags, pod: &str, query: &str) -> Result<(), Failure> {
     let request = client::request(Method::GET, &path(session, flags, pod, query), "*/*", None)?;
     let stream = session.client.request_stream(request).await.map_err(|error| session.explain(error))?;
     let mut stream = std::pin::pin!(stream.compat());

@@ -14,9 +14,9 @@ use crate::system;
 use shoal_document::pointer::{at, is_true, list, number, set, text};
 use shoal_model::well_known::ASLEEP_ANNOTATION;
 
-const MERGE_PATCH: &str = "application/merge-patch+json";
+pub const MERGE_PATCH: &str = "application/merge-patch+json";
 /// The annotation of `kubectl rollout restart`.
-const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// How often a conditional scale is retried. Every status update of the workload can cause a conflict.
 const MAX_CONFLICTS: u32 = 10;
 

@@ -66,7 +66,17 @@ fn compose_project_keeps_its_data_through_updates_and_down() {
     assert_eq!(remaining().lines().count(), 1, "only the volume remains");
     set_migration("ls /data");
     compose("up web").unwrap();
-    assert!(compose("logs migrate").unwrap().contains("first"));
+    assert!(compose("logs -f migrate").unwrap().contains("first"));
+    assert!(compose("up --force-recreate migrate").unwrap().contains("migrate created"));
+
+    // Another workload needs the volume, although it has no pod now.
+    let claim = node.kubectl(&["get", "pvc", "-o", "jsonpath={.items[0].metadata.name}"]);
+    let volumes = serde_json::json!([{ "name": "data", "persistentVolumeClaim": { "claimName": claim.trim() } }]);
+    let patch = serde_json::json!({ "spec": { "template": { "spec": { "volumes": volumes } } } }).to_string();
+    node.kubectl(&["create", "deployment", "reader", "--image=shoal.local/toolbox:latest", "--replicas=0"]);
+    node.kubectl(&["patch", "deployment", "reader", "-p", &patch]);
+    assert!(compose("down -v").unwrap().contains("kept: deployment/reader uses it"));
+    node.kubectl(&["delete", "deployment", "reader"]);
     compose("down -v").unwrap();
     assert_eq!(remaining(), "");
 }

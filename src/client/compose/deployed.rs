@@ -1,5 +1,6 @@
 //! Finds and deletes the objects of a project in the cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -74,6 +75,25 @@ impl DeployedProject {
     /// The PersistentVolumeClaims of the namespace, whichever project they belong to.
     pub async fn claim_names(&self) -> Result<Vec<String>, Failure> {
         Ok(self.list(CLAIM, "").await?.iter().map(|claim| text(claim, "/metadata/name").to_owned()).collect())
+    }
+
+    /// For each PersistentVolumeClaim that a pod or a workload of the namespace names, the reference of one of them.
+    pub async fn list_claim_users(&self) -> Result<BTreeMap<String, String>, Failure> {
+        let mut users = BTreeMap::new();
+        for (resource, volumes) in [
+            ("pods", "/spec/volumes"),
+            ("deployments.apps", "/spec/template/spec/volumes"),
+            ("statefulsets.apps", "/spec/template/spec/volumes"),
+            ("cronjobs.batch", "/spec/jobTemplate/spec/template/spec/volumes"),
+        ] {
+            let objects = self.list(resource, "").await?;
+            for user in objects.iter().filter(|user| at(user, "/metadata/deletionTimestamp").is_null()) {
+                for volume in list(user, volumes) {
+                    users.insert(text(volume, "/persistentVolumeClaim/claimName").to_owned(), reference(user));
+                }
+            }
+        }
+        Ok(users)
     }
 
     /// Reads an object. Fails if it exists and is not the project's.

@@ -81,6 +81,9 @@ pub struct ComposeUpFlags {
     /// Program that builds images [default: the first that is installed]
     #[arg(long, value_name = "PROGRAM", value_parser = ["docker", "podman", "buildah"])]
     pub engine: Option<String>,
+    /// Replace the pods and repeat the tasks of the named services, or of all, even if they have not changed
+    #[arg(long)]
+    pub force_recreate: bool,
     /// Do not start or update the dependencies of the named services
     #[arg(long)]
     pub no_deps: bool,
@@ -129,7 +132,7 @@ pub struct ComposeLogsFlags {
     /// Services whose logs to print [default: all]
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
-    /// Stream new log lines of the current containers
+    /// Stream new log lines, also those of new pods
     #[arg(short, long)]
     pub follow: bool,
     /// Number of most recent lines to show for each pod
@@ -154,6 +157,12 @@ pub struct ComposeExecFlags {
     /// Command and its arguments
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     pub command: Vec<String>,
+    /// Set a variable; NAME alone passes its local value (repeatable). The image must have env
+    #[arg(short, long, value_name = "NAME=VALUE")]
+    pub env: Vec<String>,
+    /// Working directory of the command. The image must have sh
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
     /// Do not allocate a terminal
     #[arg(short = 'T', long, alias = "no-TTY", conflicts_with = "tty")]
     pub no_tty: bool,

@@ -6,21 +6,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::deployed::{CLAIM, DeployedProject, is_among, is_workload, reference, service_of};
 use super::flags::{ComposeFlags, ComposeUpFlags};
-use super::{builder, local, status};
+use super::{builder, crashes, local, status};
 use crate::apply::wait;
 use crate::client::{JSON, warnings};
 use crate::failure::Failure;
+use crate::system;
+use crate::workloads::{MERGE_PATCH, RESTARTED_AT};
 use shoal_compose::project::Project;
 use shoal_compose::translate::{DIGEST_ANNOTATION, object_name, translate};
 use shoal_document::pointer::{at, list, set, text};
 use shoal_model::Quantity;
 
-/// A container without a healthcheck is ready at once, even if it is about to exit. It is checked again after this time.
-const SETTLE_TIME: Duration = Duration::from_secs(2);
 const CLAIM_SIZE: &str = "/spec/resources/requests/storage";
 
 /// The services that a run may change, by their [`object_name`].
@@ -52,6 +52,10 @@ pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), F
     local::print_warnings(&translation.warnings);
     for object in local::into_objects(translation)?.iter().filter(|object| scope.includes(object)) {
         let context = format!("nothing was changed: cannot apply {}", reference(object));
+        if let Some(orphan) = scope.find_predecessor(&live, object).map(reference) {
+            let cause = "is no longer in the Compose file, but still uses the same volume; see --remove-orphans";
+            return Err(Failure::new(format!("{context}: {orphan} {cause}")));
+        }
         validate(&deployed, object).await.map_err(|failure| failure.context(&context))?;
     }
     if !options.no_build {
@@ -72,7 +76,11 @@ pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), F
         .into_iter()
         .partition(|object| is_workload(object) || matches!(text(object, "/kind"), "Service" | "Ingress"));
     deployed.delete(&blocking, options.wait_timeout).await?;
-    roll_out(&deployed, &objects, options.wait_timeout).await?;
+    let selector = deployed.selector(&services);
+    tokio::select! {
+        outcome = roll_out(&deployed, &objects, &selector, options) => outcome?,
+        () = crashes::report(&deployed, &selector) => {}
+    }
     deployed.delete(&rest, options.wait_timeout).await?;
     println!("Project {} is ready in namespace {}.", project.name, facts.namespace);
     status::print_addresses(&deployed, &services).await
@@ -96,6 +104,18 @@ impl ServiceScope {
             .filter(|object| text(object, "/kind") != CLAIM && !is_among(object, desired))
             .filter(|object| if service_of(object).is_some() { may_change(object) } else { is_whole_project })
             .collect()
+    }
+
+    /// An orphan that would share a volume with a new workload. A renamed database would run twice on the same files.
+    fn find_predecessor<'a>(&self, live: &'a [Value], desired: &Value) -> Option<&'a Value> {
+        if self.remove_orphans || is_among(desired, live) {
+            return None;
+        }
+        let volumes = "/spec/template/spec/volumes";
+        let is_shared =
+            |volume: &Value| !at(volume, "/persistentVolumeClaim").is_null() && list(desired, volumes).contains(volume);
+        let mut orphans = live.iter().filter(|object| text(object, "/kind") == "Deployment" && self.is_orphan(object));
+        orphans.find(|orphan| list(orphan, volumes).iter().any(is_shared))
     }
 
     fn includes(&self, object: &Value) -> bool {
@@ -143,10 +163,15 @@ async fn validate(deployed: &DeployedProject, object: &Value) -> Result<(), Fail
 }
 
 /// Applies each workload after its dependencies are ready. `shoal.dev/after` alone would not order an update.
-async fn roll_out(deployed: &DeployedProject, objects: &[Value], timeout: Duration) -> Result<(), Failure> {
+async fn roll_out(
+    deployed: &DeployedProject,
+    objects: &[Value],
+    selector: &str,
+    options: &ComposeUpFlags,
+) -> Result<(), Failure> {
+    let timeout = options.wait_timeout;
     let (independent, dependent): (Vec<_>, Vec<_>) = objects.iter().partition(|object| after(object).is_empty());
     let mut started: Vec<Value> = Vec::new();
-    let mut has_changed = false;
     for object in independent.into_iter().chain(dependent) {
         let name = reference(object);
         // An entry with the suffix `:started` matches nothing, and needs no wait.
@@ -154,35 +179,42 @@ async fn roll_out(deployed: &DeployedProject, objects: &[Value], timeout: Durati
         let awaited: Vec<_> = started.iter().filter(is_awaited).cloned().collect();
         let waited = wait_until_ready(deployed, &awaited, timeout).await;
         waited.map_err(|failure| failure.context(&format!("stopped before {name}")))?;
-        let result = apply(deployed, object, timeout).await;
-        let (outcome, applied) = result.map_err(|failure| failure.context(&format!("failed to apply {name}")))?;
+        let is_named = options.services.iter().any(|named| service_of(object) == Some(object_name(named).as_str()));
+        let recreate = options.force_recreate && is_workload(object) && (is_named || options.services.is_empty());
+        let result = apply(deployed, object, recreate, timeout).await;
+        let applied = result.map_err(|failure| failure.context(&format!("failed to apply {name}")))?;
         if is_workload(object) {
-            has_changed |= outcome != "unchanged";
             started.push(applied);
         }
     }
-    if has_changed {
-        wait_until_ready(deployed, &started, timeout).await?;
-        tokio::time::sleep(SETTLE_TIME).await;
-    }
-    wait_until_ready(deployed, &started, timeout).await
+    wait_until_ready(deployed, &started, timeout).await?;
+    crashes::wait_until_stable(deployed, selector, timeout).await
 }
 
-/// Returns the outcome in kubectl's words, and the stored object.
+/// Returns the stored object.
 async fn apply(
     deployed: &DeployedProject,
     object: &Value,
+    recreate: bool,
     timeout: Duration,
-) -> Result<(&'static str, Value), Failure> {
+) -> Result<Value, Failure> {
     let target = deployed.target(object)?;
     // The owner is checked again, because a build can take minutes.
     let live = deployed.find_own(&target).await?;
-    if let Some(live) = live.as_ref().filter(|live| needs_replacement(live, object)) {
+    let is_job = target.resource.kind == "Job";
+    if let Some(live) = live.as_ref().filter(|live| (recreate && is_job) || needs_replacement(live, object)) {
         deployed.delete(&[live], timeout).await?;
     }
-    let (outcome, applied) = target.apply(&deployed.session, &keep_size(object, live.as_ref()), "force=true").await?;
+    let (mut outcome, applied) =
+        target.apply(&deployed.session, &keep_size(object, live.as_ref()), "force=true").await?;
+    if recreate && !is_job && live.is_some_and(|live| at(&live, "/spec/template") == at(&applied, "/spec/template")) {
+        let annotations = json!({ RESTARTED_AT: system::now().rfc3339_micro() });
+        let patch = json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
+        deployed.session.write(Method::PATCH, &target.path, MERGE_PATCH, &patch).await?;
+        outcome = "restarted";
+    }
     println!("{} {outcome}", target.resource.qualified(&target.name));
-    Ok((outcome, applied))
+    Ok(applied)
 }
 
 /// `workloads` are the objects as the server stored them.
@@ -242,8 +274,6 @@ fn after(object: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use shoal_compose::load::load_text;
     use shoal_compose::translate::SERVICE_LABEL;
@@ -274,6 +304,20 @@ mod tests {
             let scope = ServiceScope::new(&project, &select_services(&project, &named, no_deps), remove_orphans);
             let obsolete: Vec<_> = scope.find_obsolete(&live, &desired).into_iter().map(reference).collect();
             assert_eq!(obsolete.join(" "), expected, "{jobs}, {named:?}");
+        }
+    }
+
+    #[test]
+    fn compose_finds_the_orphan_on_the_volume_of_a_renamed_service() {
+        let load = |name: &str| {
+            let file =
+                json!({ "services": { name: { "image": "a", "volumes": ["data:/x"] } }, "volumes": { "data": {} } });
+            load_text(&format!("{file:#}"), &std::env::temp_dir().join("shop")).unwrap()
+        };
+        let objects = |name: &str| translate(&load(name), &Default::default()).objects;
+        for (old, remove_orphans, expected) in [("sql", false, true), ("sql", true, false), ("db", false, false)] {
+            let scope = ServiceScope::new(&load("db"), &[], remove_orphans);
+            assert_eq!(scope.find_predecessor(&objects(old), objects("db").last().unwrap()).is_some(), expected);
         }
     }
 
