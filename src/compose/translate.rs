@@ -13,6 +13,7 @@ mod names;
 mod network;
 mod ports;
 mod storage;
+mod upstreams;
 mod workload;
 
 use std::collections::BTreeMap;

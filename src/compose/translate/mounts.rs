@@ -19,6 +19,9 @@ use super::storage::{Backing, PlannedMount, ProjectStorage};
 /// The `subPath` of shipped files. It hides the links that a ConfigMap volume has at its root.
 const CONTENT: &str = "content";
 
+/// Images that keep their data in a `VOLUME`. Docker preserves it for the next container, and Kubernetes does not.
+const DATABASES: [&str; 5] = ["mariadb", "mongo", "mysql", "postgis", "postgres"];
+
 /// A path in a volume, its content and its mode.
 type ShippedFile<'a> = (String, &'a [u8], u32);
 
@@ -32,6 +35,16 @@ pub(super) fn translate(draft: &mut ServiceDraft<'_>, storage: &ProjectStorage<'
     }
     // Inner mounts come first, because a shipped directory must contain their mount points.
     let mut mounts: Vec<_> = storage.mounts(service.name()).iter().collect();
+    let image =
+        service.get("image").value.as_str().and_then(|image| image.rsplit('/').next()?.split([':', '@']).next());
+    if image.is_some_and(|name| DATABASES.contains(&name))
+        && mounts.iter().all(|mount| mount.is_read_only || matches!(mount.backing, Backing::Shipped(_)))
+        && !service.get("tmpfs").is_set()
+        && !service.get("entrypoint").is_set()
+    {
+        service
+            .note("a database without a volume loses its data whenever its container restarts; mount a named volume");
+    }
     mounts.sort_by_key(|mount| std::cmp::Reverse(mount.key.get("target").text()));
     let filled: BTreeSet<_> = mounts.into_iter().filter_map(|mount| add_planned(draft, mount)).collect();
     if !filled.is_empty() {
@@ -175,7 +188,9 @@ fn ship_path(draft: &mut ServiceDraft<'_>, key: &ModelKey<'_>, path: &str, targe
             ));
         }
     }
-    Some(ship(draft, "ConfigMap", &files))
+    // The role `view` can read a ConfigMap.
+    let has_key = files.iter().any(|(_, bytes, _)| String::from_utf8_lossy(bytes).contains("PRIVATE KEY-----"));
+    Some(ship(draft, if has_key { "Secret" } else { "ConfigMap" }, &files))
 }
 
 fn is_single_file(draft: &ServiceDraft<'_>, name: &Value) -> bool {

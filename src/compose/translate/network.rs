@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::draft::{ServiceDraft, merge};
 use super::names::{is_dns_label, is_dns_name, object_name};
 use super::ports::{DeclaredPorts, is_internal, service_port};
+use super::upstreams;
 
 /// Nodes read this many entries of `shoal.dev/dns-aliases`.
 const MAX_ALIASES: usize = 64;
@@ -37,18 +38,28 @@ pub(super) fn translate(draft: &mut ServiceDraft<'_>, ports: &DeclaredPorts) {
 fn add_service(draft: &mut ServiceDraft<'_>, ports: &DeclaredPorts) {
     let mode = draft.service.at("deploy.endpoint_mode");
     let expose = draft.service.get("expose");
-    let has_address = !mode.accept_if(&["dnsrr"])
-        && (1..=MAX_BALANCED_PORTS).contains(&ports.all.len())
-        && (mode.accept_if(&["vip"]) || expose.is_set());
-    if has_address && !mode.is_set() {
-        expose.note("the name reaches only the ports in expose and ports; set deploy.endpoint_mode to vip to confirm, or to dnsrr");
-    }
     let aliases = aliases(draft);
+    let names: Vec<_> = aliases.iter().chain([&draft.name]).map(String::as_str).collect();
+    let forwarded = upstreams::find_ports(draft, &names);
+    let mut ports = ports.all.clone();
+    ports.extend(forwarded.iter().map(|port| ("TCP".to_owned(), *port)));
+    let has_address = !mode.accept_if(&["dnsrr"])
+        && (1..=MAX_BALANCED_PORTS).contains(&ports.len())
+        && (mode.accept_if(&["vip"]) || expose.is_set() || !forwarded.is_empty());
+    if has_address && !mode.is_set() {
+        let numbers: Vec<_> = ports.iter().map(|(_, port)| port.to_string()).collect();
+        draft.service.note(&format!(
+            "its name has a stable address and reaches only port {}; list other ports in expose",
+            numbers.join(", ")
+        ));
+    } else if !mode.is_set() {
+        upstreams::warn_of_stale_address(draft);
+    }
     // Docker resolves unhealthy containers too. A health check that calls its own service depends on that.
     let probe = draft.container.pointer("/readinessProbe/exec/command").map(Value::to_string);
-    let calls_itself = |probe: &str| aliases.iter().chain([&draft.name]).any(|name| probe.contains(name));
+    let calls_itself = |probe: &str| names.iter().any(|name| probe.contains(name));
     let includes_unready = probe.is_some_and(|probe| !has_address || calls_itself(&probe));
-    let ports: Vec<_> = ports.all.iter().filter(|_| has_address).map(|port| service_port(port, port.1)).collect();
+    let ports: Vec<_> = ports.iter().filter(|_| has_address).map(|port| service_port(port, port.1)).collect();
     let body = json!({
         "metadata": { "annotations": { "shoal.dev/dns-aliases": (!aliases.is_empty()).then(|| aliases.join(",")) } },
         "spec": {

@@ -79,6 +79,9 @@ fn service_keys_become_fields_without_warnings() {
         ("tmpfs: ['/t:size=2m']", POD, "/volumes/0/emptyDir/sizeLimit", json!("2Mi")),
         ("network_mode: host", POD, "/hostNetwork", json!(true)),
         ("deploy: {replicas: 0}", "/spec", "/replicas", json!(0)),
+        ("restart: always", "/spec", "/minReadySeconds", json!(5)),
+        ("healthcheck: {test: ok}", "/spec", "/minReadySeconds", Value::Null),
+        ("deploy: {update_config: {monitor: 30s}}", "/spec", "/minReadySeconds", json!(30)),
         ("build: .", CONTAINER, "/image", json!("shoal.local/team/shop-a:latest")),
     ] {
         let result = convert(&[keys]);
@@ -90,6 +93,7 @@ fn service_keys_become_fields_without_warnings() {
 #[test]
 fn unapplied_keys_are_named_with_file_and_line() {
     for (keys, path, is_error) in [
+        ("restart: 'no'", "restart", false),
         ("ulimits: {nproc: 5}", "ulimits", false),
         ("deploy: {resources: {limits: {memory: 1g, pids: 5}}}", "deploy.resources.limits.pids", false),
         ("networks: {back: {ipv4_address: 10.0.0.1}}", "networks.back.ipv4_address", false),
@@ -203,4 +207,38 @@ fn data_directory_keeps_its_claim_when_local_files_appear() {
     later.claims.extend(claims(&first, "a"));
     later.files.insert("/shop/data".into(), LocalContent::TooLarge);
     assert_eq!(convert_with(&services, &later).objects, first.objects);
+}
+
+#[test]
+fn upstreams_of_nginx_get_a_cluster_ip() {
+    for (configuration, expected) in [
+        ("location / { proxy_pass http://b:8000/x; }", json!([8000, 9100])),
+        ("upstream x {\n server b weight=2;\n}", json!([80, 9100])),
+        ("fastcgi_pass php:9000;", json!([9000, 9100])),
+        ("# proxy_pass http://b;\nproxy_pass http://b.example;", json!([])),
+    ] {
+        let mut facts = facts();
+        facts.files.insert("/shop/conf".into(), LocalContent::File(file(configuration)));
+        let proxy = "volumes: ['./conf:/c:ro'], environment: {METRICS: 'http://b:9100/'}";
+        let spec = field(&convert_with(&[proxy, "container_name: php"], &facts), "Service/b", "/spec");
+        let ports: Vec<_> = spec["ports"].as_array().into_iter().flatten().map(|port| &port["port"]).collect();
+        assert_eq!(json!(ports), expected, "{configuration}");
+        assert_eq!(spec["clusterIP"] == "None", ports.is_empty(), "{configuration}");
+    }
+}
+
+#[test]
+fn stale_addresses_and_databases_without_a_volume_get_a_warning() {
+    let text = "services:\n  a: {image: nginx, depends_on: [b]}\n  b: {image: 'library/postgres:17'}\n";
+    let warnings = translate(&load_text(text, Path::new("/shop")).unwrap(), &facts()).warnings;
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings[0].message.contains("expose") && warnings[1].message.contains("loses its data"), "{warnings:?}");
+}
+
+#[test]
+fn mounted_private_key_is_shipped_in_a_secret() {
+    let mut facts = facts();
+    facts.files.insert("/shop/conf".into(), LocalContent::File(file("-----END PRIVATE KEY-----")));
+    let result = convert_with(&["volumes: ['./conf:/c:ro']"], &facts);
+    assert!(field(&result, "Deployment/a", &format!("{POD}/volumes/0/secret")).is_object());
 }

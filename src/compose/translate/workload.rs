@@ -9,6 +9,8 @@ use super::storage::{is_global, replicas};
 
 const COMPLETED: &str = "service_completed_successfully";
 const HEALTHY: &str = "service_healthy";
+/// How long a container without a health check must run before it counts as available and replaces an old one.
+const MONITOR_SECONDS: u64 = 5;
 
 /// The services, each after its dependencies. The loader has rejected cycles.
 pub(super) fn start_order<'a>(root: &ModelKey<'a>) -> Vec<ModelKey<'a>> {
@@ -57,9 +59,12 @@ fn kind_of(root: &ModelKey<'_>, service: &ModelKey<'_>) -> &'static str {
     if is_global(service) {
         "DaemonSet"
     } else if service.at("deploy.mode").accept_if(&["replicated-job"])
-        || runs_once
         || root.get("services").children().iter().any(awaits)
     {
+        "Job"
+    } else if runs_once {
+        restart_key(service)
+            .note("the service runs as a Job, and `up` waits until it exits; omit this key for a server");
         "Job"
     } else {
         "Deployment"
@@ -94,10 +99,14 @@ fn server_spec(draft: &ServiceDraft<'_>, kind: &str) -> Value {
         restart.warn("the service is restarted whenever it exits; for a task, set deploy.mode to replicated-job");
     }
     let mut spec = json!({ "selector": { "matchLabels": draft.selector() } });
+    let update = draft.service.at("deploy.update_config");
+    let has_probe = draft.container.get("readinessProbe").is_some();
+    let monitor = update.get("monitor").seconds().or((!has_probe).then_some(MONITOR_SECONDS));
+    let delay = update.get("delay").seconds().max(monitor).filter(|seconds| *seconds > 0);
+    merge(&mut spec, json!({ "minReadySeconds": delay }));
     if kind == "DaemonSet" {
         return spec;
     }
-    let update = draft.service.at("deploy.update_config");
     let order = update.get("order").text();
     let strategy = if order.map_or(draft.is_exclusive, |order| order == "stop-first") {
         // A rolling update does not wait for a terminating pod.
@@ -108,13 +117,11 @@ fn server_spec(draft: &ServiceDraft<'_>, kind: &str) -> Value {
         // Explicit fields belong to the client, so they go away when it applies `Recreate` later.
         json!({ "type": "RollingUpdate", "rollingUpdate": { "maxSurge": surge, "maxUnavailable": 0 } })
     };
-    let delay = update.get("delay").seconds().filter(|seconds| *seconds > 0);
     merge(
         &mut spec,
         json!({
             "replicas": replicas(&draft.service),
             "strategy": strategy,
-            "minReadySeconds": delay,
             "progressDeadlineSeconds": delay.map(|seconds| seconds.saturating_add(600)),
         }),
     );
