@@ -164,6 +164,10 @@ impl ContainerRuntime for Containerd {
         }
     }
 
+    async fn may_know_registry(&self, reference: &str) -> bool {
+        self.options.registries.is_configured(reference).await
+    }
+
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
         images::find(&self.api, reference).await
     }

@@ -184,6 +184,10 @@ impl ContainerRuntime for Embedded {
         }
     }
 
+    async fn may_know_registry(&self, reference: &str) -> bool {
+        self.registries.is_configured(reference).await
+    }
+
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
         Ok(self.images.find(reference).map(|record| record.image()))
     }

@@ -88,6 +88,10 @@ impl ContainerRuntime for Hollow {
         images::pull(&self.machine, reference, auth)
     }
 
+    async fn may_know_registry(&self, reference: &str) -> bool {
+        reference.contains(images::MIRRORED)
+    }
+
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
         Ok(images::find(&self.machine, reference))
     }

@@ -125,6 +125,11 @@ pub trait ContainerRuntime: Send + Sync + 'static {
     /// Fetches an image, whether or not it is here.
     async fn pull(&self, reference: &str, auth: Option<&PullAuth>) -> Result<Image, Error>;
 
+    /// Whether the node has settings or a mirror for the registry of `reference`. True if only a daemon knows.
+    async fn may_know_registry(&self, _reference: &str) -> bool {
+        true
+    }
+
     /// An image that is here, by reference or id.
     async fn image(&self, reference: &str) -> Result<Option<Image>, Error>;
 

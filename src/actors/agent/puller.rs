@@ -81,16 +81,15 @@ impl ImagePuller {
         Some(self.pushed.get()?.as_ref())
     }
 
-    /// Whether `reference` names a pushed image. If so, tries to install it ahead of the pod that will need it.
-    pub async fn prefetch_pushed(&self, reference: &str) -> Result<bool, Error> {
-        let (Some(source), Some(parsed)) = (self.pushed(), PushedReference::parse(reference)) else { return Ok(false) };
-        let Some(resolved) = source.look_up(parsed.namespace, reference).await? else { return Ok(false) };
-        if self.runtime.image(&pushed::runtime_name(&resolved)).await?.is_none()
-            && let Err(error) = self.install_pushed(source, &resolved).await
-        {
-            // A worker gets the blobs only once the pod is bound to it.
-            tracing::debug!(%error, reference, "failed to prefetch a pushed image");
-        }
+    /// Installs a pushed image ahead of a pod of `namespace`. Returns false if `reference` names none that it may run.
+    pub async fn prefetch_pushed(&self, namespace: &str, reference: &str) -> Result<bool, Error> {
+        let (Some(source), Some(_)) = (self.pushed(), PushedReference::parse(reference)) else { return Ok(false) };
+        let Some(resolved) = source.look_up(namespace, reference).await? else { return Ok(false) };
+        let image = match self.runtime.image(&pushed::runtime_name(&resolved)).await? {
+            Some(image) => image,
+            None => self.install_pushed(source, &resolved).await?,
+        };
+        self.note_use(&image.id);
         Ok(true)
     }
 
@@ -143,6 +142,11 @@ impl ImagePuller {
     /// # Errors
     /// Of the last try.
     pub async fn pull(&self, reference: &str, auths: &[PullAuth]) -> Result<Image, Error> {
+        // Whatever a mirror delivered under such a name would run in place of the pushed image.
+        if pushed::digest_reference(reference).is_some() {
+            let reason = "the tag is reserved for pushed images".to_owned();
+            return Err(Error::Pull { reference: reference.to_owned(), reason });
+        }
         // However it is spelled, the built-in image is packed once at a time: packing uses files of one name.
         let builtin = self.builtin.as_ref().map(|(name, _)| name).filter(|name| is_builtin(name, reference));
         let key = match builtin {

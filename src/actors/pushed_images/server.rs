@@ -21,7 +21,9 @@ use shoal_mesh::sender::Senders;
 use shoal_model::{NodeId, json_text};
 use shoal_plan::pod::static_pod::MIRROR;
 use shoal_plan::select;
+use shoal_plan::storage::{moves, volumes};
 use shoal_procedure::image_catalog::{BlobRef, ImageOwner, PREFIX, PushedReference, ResolvedImage};
+use shoal_procedure::volume_move::record::MoveRecord;
 
 /// The number of blobs that a node sends to workers at once. Further requests wait.
 const MAX_SENT_TO_WORKERS: usize = 16;
@@ -139,7 +141,7 @@ impl BlobStream {
     }
 }
 
-/// Checks that a pod on `node` may run an image that contains `blob`. Returns the holders of that image.
+/// Checks that a pod on `node`, or moving to it, may run an image that contains `blob`. Returns its holders.
 fn authorize_worker(
     images: &PushedImages,
     node: &NodeId,
@@ -149,17 +151,25 @@ fn authorize_worker(
     let stored = StoredCatalog::read(&images.store, &owner.namespace);
     let catalog = stored.map_err(|status| Rejection::Failed(status.message))?.catalog;
     let snapshot = images.cache.snapshot();
+    let holders = |namespace: &str, reference: &str| {
+        let image = catalog.resolve(namespace, &PushedReference::parse(reference)?)?;
+        (catalog.owner == *owner && image.blobs().contains(blob)).then(|| image.nodes.clone())
+    };
     // A node writes its mirror pods and the status of its pods itself, so neither grants access.
-    for pod in
-        snapshot.pods_on(&node.0).filter(|pod| catalog.owner == *owner && select::annotation(pod, MIRROR).is_none())
-    {
-        for reference in pod_references(pod) {
-            if let Some(reference) = PushedReference::parse(&reference)
-                && let Some(image) = catalog.resolve(&pod.key.namespace, &reference)
-                && image.blobs().contains(blob)
-            {
-                return Ok(image.nodes.clone());
-            }
+    for pod in snapshot.pods_on(&node.0).filter(|pod| select::annotation(pod, MIRROR).is_none()) {
+        if let Some(nodes) = pod_references(pod).iter().find_map(|reference| holders(&pod.key.namespace, reference)) {
+            return Ok(nodes);
+        }
+    }
+    // The target of a volume move gets the images before the pods stop. Only the volume controller writes the record.
+    for volume in volumes(&snapshot) {
+        if let Some(record) = select::annotation(volume.object, moves::RECORD).and_then(MoveRecord::decode)
+            && record.phase.is_active()
+            && record.target == *node.0
+            && let Some((claim, _)) = &volume.claim
+            && let Some(nodes) = record.images.iter().find_map(|image| holders(&claim.namespace, &image.name))
+        {
+            return Ok(nodes);
         }
     }
     Err(Rejection::Forbidden(format!("no pod that is scheduled to node {node} uses this image")))

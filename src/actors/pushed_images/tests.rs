@@ -25,6 +25,7 @@ use shoal_mesh::member::Meta;
 use shoal_mesh::memory::{MemoryNetwork, Switches};
 use shoal_model::{NodeId, ObjectKey, ResourceId, Timestamp};
 use shoal_procedure::image_catalog::{ImageOwner, ResolvedImage};
+use shoal_procedure::volume_move::record::{FORMAT_VERSION, ImageNeed, MoveImage, MovePhase, MoveRecord};
 use shoal_registry::Caller;
 use shoal_registry::encode::encode;
 use shoal_registry::identity::Identity;
@@ -321,4 +322,26 @@ async fn damaged_copy_is_replaced_from_another_node() {
     cluster.nodes[0].fetch(&owner(), &layer, &["n2".to_owned(), "n3".to_owned()]).await.unwrap();
     assert_eq!(fs::read_to_string(cluster.path(0, "1")).unwrap(), "1");
     assert!(!cluster.path(1, "1").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn target_of_a_volume_move_gets_the_blobs_of_the_moving_pods() {
+    let cluster = Cluster::start(&[0, 0, 0]).await;
+    cluster.push(&["1"]).await.unwrap();
+    for (namespace, target, phase, is_allowed) in [
+        ("b", "n3", MovePhase::Copying, false),
+        ("a", "n2", MovePhase::Copying, false),
+        ("a", "n3", MovePhase::Failed, false),
+        ("a", "n3", MovePhase::Copying, true),
+    ] {
+        let images = vec![MoveImage { name: APP.to_owned(), need: ImageNeed::Pull }];
+        let record =
+            MoveRecord { version: FORMAT_VERSION, target: target.into(), phase, images, ..MoveRecord::default() };
+        let annotations = json!({ "local.shoal.dev/move": json!(record).to_string() });
+        let metadata = json!({ "name": "v", "uid": "v", "annotations": annotations });
+        let spec = json!({ "claimRef": { "namespace": namespace, "name": "data" } });
+        cluster.put(id::PERSISTENT_VOLUMES, json!({ "metadata": metadata, "spec": spec })).await;
+        let fetched = cluster.nodes[2].fetch(&owner(), &[blob_of(b"1")], &[]).await;
+        assert_eq!(fetched.is_ok(), is_allowed, "{namespace} {target} {phase:?}: {fetched:?}");
+    }
 }

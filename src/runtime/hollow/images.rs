@@ -9,6 +9,8 @@ const MISSING: &str = "missing";
 const PRIVATE: &str = "private";
 /// A repository whose last part begins so cannot be reached.
 const UNREACHABLE: &str = "unreachable";
+/// A reference that contains this has a mirror.
+pub(super) const MIRRORED: &str = "mirrored";
 /// Bytes that a pretended image has.
 const SIZE_BYTES: u64 = 1 << 20;
 

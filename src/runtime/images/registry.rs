@@ -84,6 +84,14 @@ pub struct Remote {
 }
 
 impl Registries {
+    /// Whether the registry of `reference` has a mirror or settings of its own.
+    pub async fn is_configured(self: &Arc<Self>, reference: &str) -> bool {
+        let Ok(name) = Reference::parse(reference) else { return false };
+        let registries = Arc::clone(self);
+        let read = move || registries.load().settings.configures(&name.registry);
+        shoal_world::task::spawn_blocking(read).await.unwrap_or(true)
+    }
+
     /// Resolves `reference` at its mirrors, then at its registry. `local` is the image that has this name on the node.
     ///
     /// # Errors

@@ -22,14 +22,14 @@ pub async fn image_volume(site: &PodContext, volume: &str, step: &ImageVolumeSte
 }
 
 pub async fn ensure_image(site: &PodContext, container: &str, image: &str, policy: PullPolicy) -> ActionOutcome {
+    let auths = crate::agent::credentials::of_pod(site, image);
     if let (Some(source), Some(parsed)) = (site.parts.puller.pushed(), PushedReference::parse(image)) {
-        let pull = PushedPull { site, source, container, reference: image, parsed };
+        let pull = PushedPull { site, source, container, reference: image, parsed, policy, auths: &auths };
         return match Box::pin(pull.run()).await {
             Ok((found, pulled_in)) => image_outcome(found, pulled_in),
             Err(error) => image_failure(image, &error),
         };
     }
-    let auths = crate::agent::credentials::of_pod(site, image);
     if policy != PullPolicy::Always {
         let found = match site.parts.runtime.image(image).await {
             Ok(found) => found,

@@ -1,6 +1,7 @@
 //! Chooses the image for a reference of the form `shoal.local/NAMESPACE/NAME`, whatever the pull policy is.
 //!
-//! In order of preference: the image that the reference names now, the one that the pod used last, an imported one.
+//! In order of preference: the image that the reference names now, the one that the pod used last, an imported one, and
+//! one from a mirror that is configured for `shoal.local`.
 
 use std::time::Duration;
 
@@ -11,17 +12,20 @@ use super::report;
 use crate::agent::images::folder;
 use crate::agent::pushed::{self, PushedSource};
 use crate::agent::volume_images;
+use shoal_plan::pod::PullPolicy;
 use shoal_plan::pod::action::PodEvent;
 use shoal_plan::pod::image::NOT_PUSHED;
 use shoal_procedure::image_catalog::{PREFIX, PushedReference};
 use shoal_runtime::images::configuration::foreign_platform;
 use shoal_runtime::images::reference::normalize;
-use shoal_runtime::{Error, Image};
+use shoal_runtime::{Error, Image, PullAuth};
 
 /// How often a waiting pod looks for its image.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How long it does so before it reports the failure again.
 const REPORT_INTERVAL: Duration = Duration::from_mins(5);
+/// The same after a failed pull from a mirror, which the next attempt repeats.
+const MIRROR_RETRY: Duration = Duration::from_secs(30);
 
 /// An image, and the duration of its download if there was one.
 type Obtained = (Image, Option<Duration>);
@@ -34,23 +38,52 @@ pub struct PushedPull<'a> {
     pub container: &'a str,
     pub reference: &'a str,
     pub parsed: PushedReference<'a>,
+    /// These two apply only to a mirror.
+    pub policy: PullPolicy,
+    pub auths: &'a [PullAuth],
 }
 
 impl PushedPull<'_> {
     /// Fails at once if the image is missing, unless the pod's status already shows that: then it waits for the push.
     pub async fn run(&self) -> Result<Obtained, Error> {
         normalize(self.reference)?;
+        let (mirror_failure, patience) = match self.pull_from_mirror().await {
+            Ok(Some(obtained)) => return Ok(obtained),
+            Ok(None) => (String::new(), REPORT_INTERVAL),
+            Err(error) => (format!("; a registry did not provide it either: {error}"), MIRROR_RETRY),
+        };
         let missing = format!("{} {NOT_PUSHED}", self.reference);
         let began = Instant::now();
         loop {
             if let Some(obtained) = self.choose().await? {
                 return Ok(obtained);
             }
-            if !self.status_shows(&missing) || began.elapsed() >= REPORT_INTERVAL {
-                return Err(Error::System(format!("{missing}{}", self.remedy())));
+            if !self.status_shows(&missing) || began.elapsed() >= patience {
+                return Err(Error::System(format!("{missing}{}{mirror_failure}", self.remedy())));
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// A mirror's image has the precedence of an imported one. Returns `None` if no pull is due.
+    async fn pull_from_mirror(&self) -> Result<Option<Obtained>, Error> {
+        let parts = &self.site.parts;
+        if self.policy == PullPolicy::Never
+            || (self.auths.is_empty() && !parts.runtime.may_know_registry(self.reference).await)
+            || self.previous().await?.is_some()
+            || (self.policy != PullPolicy::Always && self.imported().await?.is_some())
+        {
+            return Ok(None);
+        }
+        if self.parsed.namespace == self.namespace()
+            && matches!(self.source.look_up(self.namespace(), self.reference).await, Ok(Some(_)))
+        {
+            return Ok(None);
+        }
+        report::pulling(self.site, self.container, self.reference).await;
+        let began = Instant::now();
+        let image = parts.puller.pull(self.reference, self.auths).await?;
+        Ok(Some((image, Some(began.elapsed()))))
     }
 
     async fn choose(&self) -> Result<Option<Obtained>, Error> {
@@ -112,7 +145,7 @@ impl PushedPull<'_> {
     async fn imported(&self) -> Result<Option<Image>, Error> {
         let parts = &self.site.parts;
         match parts.runtime.image(self.reference).await? {
-            Some(image) => Ok(parts.puller.may_use(&image, &[]).then_some(image)),
+            Some(image) => Ok(parts.puller.may_use(&image, self.auths).then_some(image)),
             None => Ok(folder::wait_for(&parts.imports, self.reference).await),
         }
     }

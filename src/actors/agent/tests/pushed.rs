@@ -158,3 +158,32 @@ async fn failed_pull_of_an_imported_image_names_the_pull_policy() {
     assert!(bench.api.events().iter().any(|event| event.contains("set imagePullPolicy to IfNotPresent")));
     bench.halt().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn mirror_provides_an_image_unless_the_pods_own_namespace_pushed_it() {
+    for owner in ["default", "other"] {
+        let (mut bench, cluster) = start(owner).await;
+        run(&bench, "unpushed", &format!("shoal.local/{owner}/mirrored"), "IfNotPresent").await;
+        run(&bench, "never", &format!("shoal.local/{owner}/mirrored:2"), "Never").await;
+        assert_eq!(bench.running(), 1);
+        let pushed = cluster.push("first");
+        cluster.catalog.lock().images[0].tags.push("mirrored".to_owned());
+        cluster.catalog.lock().sharing.insert("app".to_owned(), vec!["*".to_owned()]);
+        run(&bench, "both", &format!("shoal.local/{owner}/app:mirrored"), "IfNotPresent").await;
+        assert_eq!(bench.running(), 2);
+        assert_eq!(image_id(&bench, "both") == pushed, owner == "default");
+        assert!(bench.parts.puller.pull(&pushed.replace("@sha256:", ":pushed-"), &[]).await.is_err());
+        bench.halt().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pushed_image_is_prefetched_only_for_a_namespace_that_may_run_it() {
+    let (mut bench, cluster) = start("default").await;
+    let name = cluster.push("first").replace("@sha256:", ":pushed-");
+    for (namespace, expected) in [("other", false), ("default", true)] {
+        assert_eq!(bench.parts.puller.prefetch_pushed(namespace, APP).await.unwrap(), expected);
+        assert_eq!(bench.parts.runtime.image(&name).await.unwrap().is_some(), expected);
+    }
+    bench.halt().await;
+}

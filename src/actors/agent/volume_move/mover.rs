@@ -11,6 +11,7 @@ use crate::agent::puller::ImagePuller;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_model::ObjectKey;
+use shoal_plan::storage::VolumeFacts;
 use shoal_plan::storage::moves::{RECORD, SOURCE_REPORT, TARGET_REPORT};
 use shoal_plan::storage::node_volume;
 use shoal_plan::{select, write};
@@ -139,6 +140,13 @@ impl VolumeMover {
 
     pub fn record(&self, name: &str) -> Option<MoveRecord> {
         MoveRecord::decode(select::annotation(&self.parts.objects.get(&key(name))?.object(), RECORD)?)
+    }
+
+    /// The namespace of the pods that a move replaces.
+    pub(super) fn claim_namespace(&self, state: &MovingVolume) -> Option<String> {
+        let volume = self.parts.objects.get(&key(&state.volume.handle))?;
+        let facts = VolumeFacts::of(&volume.object()).ok()?;
+        facts.claim.as_ref().map(|(claim, _)| claim.namespace.to_string())
     }
 
     /// The current phase of the move of `state`; `None` if the volume has no record of it any more.

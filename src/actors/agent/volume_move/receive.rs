@@ -178,16 +178,17 @@ impl Receiver {
     /// A pull after the commit would lengthen the stop, and a failed one would strand the pod.
     async fn pull_images(&self, state: &MovingVolume, record: &MoveRecord) -> Result<(), String> {
         let VolumeMover { runtime, puller, .. } = &*self.mover;
+        let namespace = self.mover.claim_namespace(state).unwrap_or_default();
         for MoveImage { name, need } in &record.images {
+            let is_pushed = timeout(PULL_TIMEOUT, puller.prefetch_pushed(&namespace, name)).await;
+            let is_pushed = is_pushed.unwrap_or_else(|_| Err(Error::System("timed out".to_owned())));
+            if is_pushed.map_err(|error| format!("failed to pull image {name}: {error}"))? {
+                continue;
+            }
             let found =
                 runtime.image(name).await.map_err(|error| format!("failed to look up image {name}: {error}"))?;
             if let Some(image) = found {
                 puller.note_use(&image.id);
-                continue;
-            }
-            let is_pushed = timeout(PULL_TIMEOUT, puller.prefetch_pushed(name)).await;
-            let is_pushed = is_pushed.unwrap_or_else(|_| Err(Error::System("timed out".to_owned())));
-            if is_pushed.map_err(|error| format!("failed to pull image {name}: {error}"))? {
                 continue;
             }
             let hint = "pull or import it there first, for example with `shoal image import --all-nodes`";

@@ -10,9 +10,10 @@ use shoal_kube::json::{list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::CollectTree as _;
-use shoal_plan::pod::containers;
+use shoal_plan::pod::{containers, image_volumes};
 use shoal_plan::storage::{VolumeFacts, volumes};
 use shoal_plan::{Snapshot, owner};
+use shoal_procedure::image_catalog::PushedReference;
 use shoal_procedure::volume_move::record::{ImageNeed, MoveImage};
 
 /// The pods that name a claim of `volumes` and have not ended. All claims of a move are in one namespace.
@@ -71,6 +72,9 @@ pub(super) fn images(pods: &[&Arc<Object>]) -> Vec<MoveImage> {
             };
             images.extend(container.image.clone().map(|name| MoveImage { name, need }));
         }
+        let mounted = image_volumes::sources(&pod).filter_map(|(_, source)| source.reference.clone());
+        let pushed = mounted.filter(|name| PushedReference::parse(name).is_some());
+        images.extend(pushed.map(|name| MoveImage { name, need: ImageNeed::TryPull }));
     }
     images.into_iter().collect()
 }

@@ -212,6 +212,13 @@ impl RegistrySettings {
         settings
     }
 
+    /// Whether a setting names `host`, or the `*` table gives it a mirror.
+    pub(super) fn configures(&self, host: &str) -> bool {
+        self.own_table(host).is_some()
+            || self.insecure.iter().filter_map(|entry| registry_name(entry)).any(|entry| entry == host)
+            || self.host(host).mirrors.is_some_and(|mirrors| !mirrors.is_empty())
+    }
+
     /// The endpoints that may serve an image, in the order in which they are tried.
     pub(super) fn endpoints(&self, image: &Reference) -> Vec<Endpoint> {
         let registry = registry_name(&image.registry).unwrap_or_else(|| image.registry.clone());
@@ -275,4 +282,21 @@ pub(super) fn is_loopback(registry: &str) -> bool {
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn registry_is_configured_by_its_own_table_or_a_mirror_for_all() {
+        for (table, has_mirror, expected) in
+            [("shoal.local", false, true), ("*", true, true), ("*", false, false), ("docker.io", true, false)]
+        {
+            let mirrors = has_mirror.then(|| vec![MirrorUrl::parse("https://mirror.example").unwrap()]);
+            let mut settings = RegistrySettings::default();
+            settings.hosts.insert(table.to_owned(), RegistryHost { mirrors, ..RegistryHost::default() });
+            assert_eq!(settings.configures("shoal.local"), expected, "{table}");
+        }
+    }
 }
