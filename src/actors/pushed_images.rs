@@ -18,3 +18,4 @@ mod tests;
 mod wire;
 
 pub use node::PushedImages;
+pub use wire::{BlobHeader, ClaimBlobs, ResolveImage};

@@ -12,13 +12,14 @@ use shoal_actors::control::report::Reports;
 use shoal_actors::network::hold::calls::{ActivityCalls, WakeCalls};
 use shoal_actors::node::member_check::verdict::{StandingRequest, StandingResponse};
 use shoal_actors::pushed_images::sweep::SweepCalls;
+use shoal_actors::pushed_images::{BlobHeader, ClaimBlobs, ResolveImage};
 use shoal_actors::upgrade::protocol::UpgradeCalls;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::requested_key;
 use shoal_mesh::join::{self, JoinRequest};
 use shoal_mesh::router::Protocol;
 use shoal_model::ObjectKey;
-use shoal_model::json_text::{MAX_MESSAGE_VALUES, read_with_limit};
+use shoal_model::json_text::{self, MAX_MESSAGE_VALUES, read_with_limit};
 use shoal_model::message_pack::decode_named;
 
 shoal_fuzz::entry_points!(stack: shoal_fuzz::decoder_stack(shoal_fuzz::DECODER_STACK_BYTES), [
@@ -31,6 +32,9 @@ shoal_fuzz::entry_points!(stack: shoal_fuzz::decoder_stack(shoal_fuzz::DECODER_S
     call::<KubeletCertificateCalls> => [pack(json!({ "csr_pem": "a", "addresses": [{ "V4": [192, 0, 2, 1] }] }))],
     call::<ReplicaWriteCalls> => [json!({ "ManifestReport": {} }), json!({ "BackupInventory": {} })].map(pack),
     call::<SweepCalls> => [pack(json!({ "owner": { "namespace": "a", "uid": "1" }, "digests": ["a"] }))],
+    call::<ClaimBlobs> => [pack(json!([{ "digest": "a", "size": 1 }]))],
+    call::<ResolveImage> => [pack(json!(["a", "shoal.local/a/a:1"]))],
+    |bytes| _ = json_text::read::<BlobHeader>(bytes) => [blob_header_seed()],
     call::<WakeCalls> => [pack(json!([ObjectKey::new(id::SERVICES, "a", "a")]))],
     call::<ActivityCalls> => [pack(json!({ "Ok": { "a": [1] } }))],
     call::<UpgradeCalls> => [pack(json!({ "a": [1] }))],
@@ -64,6 +68,10 @@ fn join_seed() -> Vec<u8> {
         "addresses": [{ "V4": [[192, 0, 2, 1], 1] }], "labels": ["a=b"], "unknown": [{ "a": 1 }],
         "node_csr_pem": shoal_fuzz::pem("CERTIFICATE REQUEST", &signing_request()),
     }))
+}
+
+fn blob_header_seed() -> Vec<u8> {
+    br#"{"owner":{"namespace":"a","uid":"1"},"blob":{"digest":"a","size":1},"verify":true}"#.to_vec()
 }
 
 fn signing_request() -> Vec<u8> {
