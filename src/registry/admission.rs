@@ -11,6 +11,7 @@
 mod access_checks;
 mod allocation;
 mod allocation_finalizer;
+mod annotation_level;
 mod approval;
 mod authorization_webhook;
 pub mod bypass;
@@ -118,6 +119,7 @@ pub fn standard(
         .with_plugin(pod_resize::PodResizeValidator)
         .with_plugin(ephemeral_containers::EphemeralContainers)
         .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
+        .with_plugin(annotation_level::AnnotationLevel)
         .with_plugin(conversion_level::ConversionLevel)
         .with_plugin(resource_level::ResourceLevel)
         .with_plugin(signers.clone())

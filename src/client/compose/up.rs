@@ -67,6 +67,7 @@ pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), F
     let mut objects = local::into_objects(translate(&project, &facts))?;
     objects.retain(|object| scope.includes(object));
 
+    warn_of_missing_volumes(&objects, &live);
     for orphan in live.iter().filter(|object| is_workload(object) && scope.is_orphan(object) && !scope.remove_orphans) {
         warnings::print(&format!("{} is no longer in the Compose file; see --remove-orphans", reference(orphan)));
     }
@@ -138,6 +139,21 @@ fn select_services(project: &Project, named: &[String], no_deps: bool) -> Vec<St
     }
     let enabled = local::entries(&project.model, "/services").map(|(name, _)| name);
     enabled.filter(|name| named.is_empty() || selected.contains(name)).cloned().collect()
+}
+
+/// Only the node knows whether an image declares a `VOLUME`, so each new service without any storage is named once.
+fn warn_of_missing_volumes(objects: &[Value], live: &[Value]) {
+    let is_storage = |volume: &Value| volume.get("configMap").or(volume.get("secret")).is_none();
+    let names: Vec<_> = objects
+        .iter()
+        .filter(|object| text(object, "/kind") == "Deployment" && !is_among(object, live))
+        .filter(|object| !list(object, "/spec/template/spec/volumes").iter().any(is_storage))
+        .filter_map(service_of)
+        .collect();
+    if !names.is_empty() {
+        let loss = "services without a volume lose their files at each restart, also those in an image's VOLUME";
+        warnings::print(&format!("{loss}: {}", names.join(", ")));
+    }
 }
 
 /// Checks ownership, permissions, validation and admission by a dry run.
