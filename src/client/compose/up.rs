@@ -14,6 +14,7 @@ use super::{builder, crashes, local, status};
 use crate::apply::wait;
 use crate::client::{JSON, warnings};
 use crate::failure::Failure;
+use crate::image::manage::lacks_pushed_images;
 use crate::system;
 use crate::workloads::{MERGE_PATCH, RESTARTED_AT};
 use shoal_compose::project::Project;
@@ -43,6 +44,7 @@ pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), F
     }
     let scope = ServiceScope::new(&project, &services, options.remove_orphans);
     let deployed = DeployedProject::open(&flags.client, &project.name).await?;
+    check_release(&deployed).await?;
     let live = deployed.list_objects(&[]).await?;
 
     let mut facts = local::read_facts(&project, &deployed.session.namespace);
@@ -139,6 +141,14 @@ fn select_services(project: &Project, named: &[String], no_deps: bool) -> Vec<St
     }
     let enabled = local::entries(&project.model, "/services").map(|(name, _)| name);
     enabled.filter(|name| named.is_empty() || selected.contains(name)).cloned().collect()
+}
+
+/// A node from before pushed images would accept the project's annotations and ignore them.
+async fn check_release(deployed: &DeployedProject) -> Result<(), Failure> {
+    if lacks_pushed_images(&deployed.session).await {
+        return Err(Failure::new("this cluster's release cannot run Compose projects; upgrade the cluster"));
+    }
+    Ok(())
 }
 
 /// Only the node knows whether an image declares a `VOLUME`, so each new service without any storage is named once.

@@ -100,14 +100,21 @@ pub(super) async fn call(
 
 pub(super) fn explain(session: &Session, error: kube::Error) -> Failure {
     let kube::Error::Api(status) = error else { return session.explain(error) };
-    // A server without these routes authorizes them as plain paths.
-    if ["could not find the requested resource", " path \"/shoal/v1/namespaces/"]
-        .iter()
-        .any(|text| status.message.contains(text))
-    {
+    if is_unknown_route(&status.message) {
         return Failure::new(format!("the API at {} does not store pushed images; upgrade the cluster", session.url()));
     }
     Failure::new(status.message)
+}
+
+/// Whether the node has a release from before pushed images.
+pub async fn lacks_pushed_images(session: &Session) -> bool {
+    let listed = session.get(&collection_path(&session.namespace), JSON).await;
+    listed.is_err_and(|failure| is_unknown_route(failure.message()))
+}
+
+/// A server without these routes authorizes them as plain paths.
+fn is_unknown_route(message: &str) -> bool {
+    ["could not find the requested resource", " path \"/shoal/v1/namespaces/"].iter().any(|text| message.contains(text))
 }
 
 pub(super) fn join(value: &Value, key: &str) -> String {
