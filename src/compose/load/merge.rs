@@ -23,7 +23,8 @@ pub(super) fn merge_documents(
     for mut document in documents {
         canonical::rewrite(reader, &mut document, scope)?;
         let mut combined = Node::new(&document.source, serde_json::json!({}));
-        for include in document.remove("include").unwrap_or_default().items() {
+        // If two included projects define a service, Compose gives the first one precedence.
+        for include in document.remove("include").unwrap_or_default().items().iter().rev() {
             let chain = extend_chain(chain, document.source.file.to_string(), include, "include")?;
             merge(&mut combined, load_include(reader, include, scope, &chain)?, &[]);
         }

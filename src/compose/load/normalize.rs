@@ -103,6 +103,7 @@ fn add_service_defaults(service: &mut Node) {
         ("deploy", "resources", json!({})),
         ("deploy", "placement", json!({})),
         ("deploy", "replicas", service.at("scale").to_json()),
+        ("pre_start.*", "image", service.at("image").to_json()),
         ("develop.watch.*", "exec", json!({"command": null})),
     ];
     for (pattern, key, value) in defaults.iter().filter(|(_, _, value)| !value.is_null()) {
