@@ -128,7 +128,7 @@ fn print_all(found: &Diagnosis, namespace: Option<&str>) {
     if found.applications.is_empty() {
         match namespace {
             Some(name) => {
-                println!("No applications found in namespace {name}. Select another with -n, or all with -A.")
+                println!("No applications found in namespace {name}. Select another with -n, or all with -A.");
             }
             None => println!("No applications found that you may read."),
         }

@@ -173,7 +173,7 @@ impl ImageTransfer {
         for image in platforms {
             match self.post("/check", image).await {
                 Err(kube::Error::Api(status)) if [400, 422].contains(&status.code) => {
-                    refusal = kube::Error::Api(status)
+                    refusal = kube::Error::Api(status);
                 }
                 result => return Ok((image, result?)),
             }
