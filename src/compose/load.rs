@@ -24,9 +24,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use self::interpolate::Variables;
-use self::node::Node;
+use self::node::ComposeNode;
 use self::paths::Scope;
-use self::reader::Reader;
+use self::reader::ProjectReader;
 use crate::project::{Diagnostic, Project, SourceLine};
 
 /// In order of preference.
@@ -71,7 +71,7 @@ pub fn load_text(text: &str, directory: &Path) -> Result<Project, Diagnostic> {
 }
 
 fn load_with_stdin_name(options: &LoadOptions, stdin_name: &str) -> Result<Project, Diagnostic> {
-    let mut reader = Reader::new(&options.current_directory);
+    let mut reader = ProjectReader::new(&options.current_directory);
     let mut variables = options.environment.clone();
     // `.env` can set COMPOSE_FILE, which can lead to another directory with its own `.env`.
     let start = project_directory(options, &options.files);
@@ -126,7 +126,7 @@ fn project_directory(options: &LoadOptions, files: &[PathBuf]) -> PathBuf {
 }
 
 fn read_variables(
-    reader: &mut Reader,
+    reader: &mut ProjectReader,
     options: &LoadOptions,
     directory: &Path,
     variables: &mut Variables,
@@ -143,7 +143,7 @@ fn read_variables(
 }
 
 fn find_files(
-    reader: &mut Reader,
+    reader: &mut ProjectReader,
     options: &LoadOptions,
     start: &Path,
     variables: &Variables,
@@ -177,9 +177,9 @@ fn find_files(
 }
 
 fn project_name(
-    reader: &mut Reader,
+    reader: &mut ProjectReader,
     options: &LoadOptions,
-    documents: &[Node],
+    documents: &[ComposeNode],
     scope: Scope<'_>,
 ) -> Result<String, Diagnostic> {
     let explicit = options.project_name.as_deref().or(non_empty(scope.variables, "COMPOSE_PROJECT_NAME"));
@@ -202,7 +202,11 @@ fn project_name(
 }
 
 /// Removes the services without an active profile, and returns their names.
-fn apply_profiles(root: &mut Node, options: &LoadOptions, variables: &Variables) -> Result<Vec<String>, Diagnostic> {
+fn apply_profiles(
+    root: &mut ComposeNode,
+    options: &LoadOptions,
+    variables: &Variables,
+) -> Result<Vec<String>, Diagnostic> {
     let mut active: Vec<&str> = options.profiles.iter().map(String::as_str).collect();
     if active.is_empty() {
         active.extend(split_variable(variables, "COMPOSE_PROFILES", ","));
@@ -211,7 +215,7 @@ fn apply_profiles(root: &mut Node, options: &LoadOptions, variables: &Variables)
     for name in &options.services {
         let service =
             services.get(name).ok_or_else(|| services.source.diagnostic(format!("no such service: {name}")))?;
-        active.extend(service.at("profiles").items().iter().map(Node::text));
+        active.extend(service.at("profiles").items().iter().map(ComposeNode::text));
     }
     let mut disabled = Vec::new();
     for (name, service) in services.entries() {

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::node::{Data, MergeTag, Node};
+use super::node::{ComposeNode, Data, MergeTag};
 use super::paths::{self, Scope};
-use super::reader::Reader;
-use super::schema::{self, Shape};
+use super::reader::ProjectReader;
+use super::schema::{self, KeyShape};
 use super::{short, units};
 use crate::project::Diagnostic;
 
@@ -15,12 +15,16 @@ use crate::project::Diagnostic;
 const MAX_KEY_BYTES: usize = 1024;
 
 struct Rewriter<'a> {
-    reader: &'a mut Reader,
+    reader: &'a mut ProjectReader,
     scope: Scope<'a>,
 }
 
 /// Interpolates and rewrites one document.
-pub(super) fn rewrite(reader: &mut Reader, document: &mut Node, scope: Scope<'_>) -> Result<(), Diagnostic> {
+pub(super) fn rewrite(
+    reader: &mut ProjectReader,
+    document: &mut ComposeNode,
+    scope: Scope<'_>,
+) -> Result<(), Diagnostic> {
     reader.interpolate(document, scope.variables)?;
     let mut rewriter = Rewriter { reader, scope };
     rewriter.rewrite(document, &schema::PROJECT, "").map_err(|mut error| {
@@ -49,52 +53,54 @@ pub(super) fn rewrite(reader: &mut Reader, document: &mut Node, scope: Scope<'_>
 }
 
 /// Removes the fields that Compose does not print: false, zero and empty ones. Returns whether the node is such a value.
-pub(super) fn omit_empty(node: &mut Node, shape: &Shape) -> bool {
+pub(super) fn omit_empty(node: &mut ComposeNode, shape: &KeyShape) -> bool {
     match shape {
-        Shape::Record(fields) => {
+        KeyShape::Record(fields) => {
             node.retain(&mut |key, child| !find_field(fields, key).is_some_and(|shape| omit_empty(child, shape)));
             false
         }
-        Shape::Kept(inner) => {
+        KeyShape::Kept(inner) => {
             omit_empty(node, inner);
             false
         }
-        Shape::List(inner) | Shape::Map(inner) | Shape::Names(inner) | Shape::Labels(inner) => {
+        KeyShape::List(inner) | KeyShape::Map(inner) | KeyShape::Names(inner) | KeyShape::Labels(inner) => {
             for child in node.select("*") {
                 omit_empty(child, inner);
             }
             node.select("*").is_empty()
         }
-        Shape::Environment | Shape::Hosts => node.select("*").is_empty(),
-        Shape::ScalarOr(inner, _) if matches!(node.data, Data::Scalar(_)) => omit_empty(node, inner),
-        Shape::Short(_, inner) | Shape::ScalarOr(_, inner) => omit_empty(node, inner),
-        Shape::Scalar(_) | Shape::Bytes => matches!(node.scalar_text().as_deref(), Some("0" | "0s" | "false")),
-        Shape::Command => false,
-        Shape::Text | Shape::Choice(_) | Shape::FileMode | Shape::Path | Shape::Context => node.text().is_empty(),
+        KeyShape::Environment | KeyShape::Hosts => node.select("*").is_empty(),
+        KeyShape::ScalarOr(inner, _) if matches!(node.data, Data::Scalar(_)) => omit_empty(node, inner),
+        KeyShape::Short(_, inner) | KeyShape::ScalarOr(_, inner) => omit_empty(node, inner),
+        KeyShape::Scalar(_) | KeyShape::Bytes => matches!(node.scalar_text().as_deref(), Some("0" | "0s" | "false")),
+        KeyShape::Command => false,
+        KeyShape::Text | KeyShape::Choice(_) | KeyShape::FileMode | KeyShape::Path | KeyShape::Context => {
+            node.text().is_empty()
+        }
     }
 }
 
 impl Rewriter<'_> {
-    fn rewrite(&mut self, node: &mut Node, shape: &Shape, path: &str) -> Result<(), Diagnostic> {
+    fn rewrite(&mut self, node: &mut ComposeNode, shape: &KeyShape, path: &str) -> Result<(), Diagnostic> {
         if node.is_null() {
             return Ok(());
         }
         match (shape, node.scalar_text()) {
-            (Shape::Kept(inner), _)
-            | (Shape::ScalarOr(inner, _), Some(_))
-            | (Shape::ScalarOr(_, inner) | Shape::Short(_, inner), None) => self.rewrite(node, inner, path),
-            (Shape::Short(expand, inner), Some(text)) => {
+            (KeyShape::Kept(inner), _)
+            | (KeyShape::ScalarOr(inner, _), Some(_))
+            | (KeyShape::ScalarOr(_, inner) | KeyShape::Short(_, inner), None) => self.rewrite(node, inner, path),
+            (KeyShape::Short(expand, inner), Some(text)) => {
                 node.set(expand(&text).map_err(|expected| error(node, path, &mismatch(expected, &text)))?);
                 self.reader.charge(node.size_bytes(), &node.source)?;
                 match (&node.data, inner) {
-                    (Data::List(_), Shape::Record(_)) => self.rewrite_list(node, inner, path),
+                    (Data::List(_), KeyShape::Record(_)) => self.rewrite_list(node, inner, path),
                     _ => self.rewrite(node, inner, path),
                 }
             }
-            (Shape::List(inner), _) => self.rewrite_list(node, inner, path),
-            (Shape::Hosts, _) => self.rewrite_hosts(node, path),
-            (Shape::Command, None) => self.rewrite_list(node, &Shape::Text, path),
-            (Shape::Command, Some(line)) => {
+            (KeyShape::List(inner), _) => self.rewrite_list(node, inner, path),
+            (KeyShape::Hosts, _) => self.rewrite_hosts(node, path),
+            (KeyShape::Command, None) => self.rewrite_list(node, &KeyShape::Text, path),
+            (KeyShape::Command, Some(line)) => {
                 let (words, operator) = short::split_words(&line)
                     .ok_or_else(|| error(node, path, "a quote or parenthesis is not closed"))?;
                 if let Some(operator) = operator {
@@ -104,11 +110,11 @@ impl Rewriter<'_> {
                 node.set(words.into());
                 self.reader.charge(node.size_bytes(), &node.source)
             }
-            (Shape::Record(fields), _) => self.rewrite_record(node, fields, path),
-            (Shape::Map(inner) | Shape::Names(inner) | Shape::Labels(inner), _) => {
+            (KeyShape::Record(fields), _) => self.rewrite_record(node, fields, path),
+            (KeyShape::Map(inner) | KeyShape::Names(inner) | KeyShape::Labels(inner), _) => {
                 self.rewrite_map(node, shape, inner, path)
             }
-            (Shape::Environment, _) => self.rewrite_map(node, shape, &Shape::Text, path),
+            (KeyShape::Environment, _) => self.rewrite_map(node, shape, &KeyShape::Text, path),
             (_, None) => Err(error(node, path, "expected a single value; quote text that contains `: `")),
             (_, Some(text)) => {
                 node.set(self.convert(node, shape, &text).map_err(|cause| error(node, path, &cause))?);
@@ -117,25 +123,30 @@ impl Rewriter<'_> {
         }
     }
 
-    fn convert(&self, node: &Node, shape: &Shape, text: &str) -> Result<Value, String> {
+    fn convert(&self, node: &ComposeNode, shape: &KeyShape, text: &str) -> Result<Value, String> {
         let parsed = match shape {
-            Shape::Choice(words) if !words.split(' ').any(|word| word == text) => {
+            KeyShape::Choice(words) if !words.split(' ').any(|word| word == text) => {
                 return Err(mismatch(&words.replace(' ', " or "), text));
             }
-            Shape::Scalar(parse) => parse(text),
-            Shape::Bytes => units::bytes(text),
+            KeyShape::Scalar(parse) => parse(text),
+            KeyShape::Bytes => units::bytes(text),
             // YAML has already read an unquoted 0440 as octal.
-            Shape::FileMode => {
+            KeyShape::FileMode => {
                 units::file_mode(&node.to_json().as_u64().map_or(text.into(), |mode| format!("{mode:o}")))
             }
-            Shape::Context if paths::is_remote(text) => Ok(text.into()),
-            Shape::Path | Shape::Context => Ok(self.scope.resolve(text)?.into()),
+            KeyShape::Context if paths::is_remote(text) => Ok(text.into()),
+            KeyShape::Path | KeyShape::Context => Ok(self.scope.resolve(text)?.into()),
             _ => Ok(text.into()),
         };
         parsed.map_err(|expected| mismatch(expected, text))
     }
 
-    fn rewrite_record(&mut self, node: &mut Node, fields: &[(&str, Shape)], path: &str) -> Result<(), Diagnostic> {
+    fn rewrite_record(
+        &mut self,
+        node: &mut ComposeNode,
+        fields: &[(&str, KeyShape)],
+        path: &str,
+    ) -> Result<(), Diagnostic> {
         if !matches!(node.data, Data::Map(_)) {
             return Err(error(node, path, "expected a mapping"));
         }
@@ -151,15 +162,15 @@ impl Rewriter<'_> {
             if child.is_null() && child.tag.is_some() {
                 child.tag = Some(MergeTag::Reset);
             }
-            !child.is_null() || child.tag.is_some() || matches!(find_field(fields, key), None | Some(Shape::Command))
+            !child.is_null() || child.tag.is_some() || matches!(find_field(fields, key), None | Some(KeyShape::Command))
         });
         Ok(())
     }
 
-    fn rewrite_list(&mut self, node: &mut Node, shape: &Shape, path: &str) -> Result<(), Diagnostic> {
+    fn rewrite_list(&mut self, node: &mut ComposeNode, shape: &KeyShape, path: &str) -> Result<(), Diagnostic> {
         let written = match std::mem::take(&mut node.data) {
             Data::List(items) => items,
-            Data::Scalar(value) => vec![Node::new(&node.source, value)],
+            Data::Scalar(value) => vec![ComposeNode::new(&node.source, value)],
             _ => return Err(error(node, path, "expected a list")),
         };
         let mut items = Vec::new();
@@ -176,13 +187,19 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    fn rewrite_map(&mut self, node: &mut Node, shape: &Shape, inner: &Shape, path: &str) -> Result<(), Diagnostic> {
-        if matches!(node.data, Data::List(_)) && !matches!(shape, Shape::Map(_)) {
-            self.rewrite_list(node, &Shape::Text, path)?;
+    fn rewrite_map(
+        &mut self,
+        node: &mut ComposeNode,
+        shape: &KeyShape,
+        inner: &KeyShape,
+        path: &str,
+    ) -> Result<(), Diagnostic> {
+        if matches!(node.data, Data::List(_)) && !matches!(shape, KeyShape::Map(_)) {
+            self.rewrite_list(node, &KeyShape::Text, path)?;
             let mut fields = BTreeMap::new();
             for item in node.items().iter().filter(|item| !item.text().is_empty()) {
                 let (key, value) = item.text().split_once('=').unzip();
-                fields.insert(key.unwrap_or(item.text()).into(), Node::new(&item.source, value.into()));
+                fields.insert(key.unwrap_or(item.text()).into(), ComposeNode::new(&item.source, value.into()));
             }
             node.data = Data::Map(fields);
         }
@@ -194,8 +211,8 @@ impl Rewriter<'_> {
                 return Err(error(child, path, &format!("a key is longer than {MAX_KEY_BYTES} bytes")));
             }
             match shape {
-                Shape::Labels(_) if child.is_null() => child.set("".into()),
-                Shape::Environment if child.is_null() => child.set(self.scope.variables.get(key).cloned().into()),
+                KeyShape::Labels(_) if child.is_null() => child.set("".into()),
+                KeyShape::Environment if child.is_null() => child.set(self.scope.variables.get(key).cloned().into()),
                 _ => {}
             }
             self.rewrite(child, inner, &format!("{path}.{key}"))?;
@@ -203,9 +220,9 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    fn rewrite_hosts(&mut self, node: &mut Node, path: &str) -> Result<(), Diagnostic> {
-        const TEXTS: Shape = Shape::List(&Shape::Text);
-        self.rewrite(node, if matches!(node.data, Data::Map(_)) { &Shape::Map(&TEXTS) } else { &TEXTS }, path)?;
+    fn rewrite_hosts(&mut self, node: &mut ComposeNode, path: &str) -> Result<(), Diagnostic> {
+        const TEXTS: KeyShape = KeyShape::List(&KeyShape::Text);
+        self.rewrite(node, if matches!(node.data, Data::Map(_)) { &KeyShape::Map(&TEXTS) } else { &TEXTS }, path)?;
         let mut pairs = Vec::new();
         for (host, addresses) in node.entries() {
             pairs.extend(addresses.items().iter().map(|item| (item, (host.as_str(), item.text()))));
@@ -217,7 +234,8 @@ impl Rewriter<'_> {
         let mut hosts = Vec::new();
         for (item, (host, addresses)) in pairs {
             for address in addresses.split(',') {
-                let entry = Node::new(&item.source, format!("{host}={}", address.trim_matches(['[', ']'])).into());
+                let entry =
+                    ComposeNode::new(&item.source, format!("{host}={}", address.trim_matches(['[', ']'])).into());
                 self.reader.charge(entry.size_bytes(), &item.source)?;
                 hosts.push(entry);
             }
@@ -226,16 +244,16 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    fn resolve_bind(&mut self, parent: &mut Node, path: &str) -> Result<(), Diagnostic> {
+    fn resolve_bind(&mut self, parent: &mut ComposeNode, path: &str) -> Result<(), Diagnostic> {
         for source in parent.select(path).into_iter().filter(|source| !paths::is_absolute(source.text())) {
-            self.rewrite(source, &Shape::Path, path)?;
+            self.rewrite(source, &KeyShape::Path, path)?;
             self.reader.relative_binds.insert(source.text().into());
         }
         Ok(())
     }
 }
 
-fn find_field<'a>(fields: &'a [(&str, Shape)], key: &str) -> Option<&'a Shape> {
+fn find_field<'a>(fields: &'a [(&str, KeyShape)], key: &str) -> Option<&'a KeyShape> {
     fields.iter().find(|(keys, _)| keys.split(' ').any(|known| known == key)).map(|(_, shape)| shape)
 }
 
@@ -243,7 +261,7 @@ fn mismatch(expected: &str, found: &str) -> String {
     format!("expected {expected}, but found {found:?}")
 }
 
-fn error(node: &Node, path: &str, message: &str) -> Diagnostic {
+fn error(node: &ComposeNode, path: &str, message: &str) -> Diagnostic {
     let path = if path.is_empty() { "not a Compose file" } else { path.trim_start_matches('.') };
     node.source.diagnostic(format!("{path}: {message}"))
 }

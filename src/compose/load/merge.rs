@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::canonical;
-use super::node::{Data, MergeTag, NODE_BYTES, Node};
+use super::node::{ComposeNode, Data, MergeTag, NODE_BYTES};
 use super::paths::{self, Scope};
-use super::reader::Reader;
+use super::reader::ProjectReader;
 use crate::project::Diagnostic;
 
 /// The longest chain of `include` or of `extends`.
@@ -14,15 +14,15 @@ const MAX_CHAIN: usize = 32;
 
 /// Merges documents in order. `chain` has the files that include them.
 pub(super) fn merge_documents(
-    reader: &mut Reader,
-    documents: Vec<Node>,
+    reader: &mut ProjectReader,
+    documents: Vec<ComposeNode>,
     scope: Scope<'_>,
     chain: &[String],
-) -> Result<Node, Diagnostic> {
-    let mut root = Node::default();
+) -> Result<ComposeNode, Diagnostic> {
+    let mut root = ComposeNode::default();
     for mut document in documents {
         canonical::rewrite(reader, &mut document, scope)?;
-        let mut combined = Node::new(&document.source, serde_json::json!({}));
+        let mut combined = ComposeNode::new(&document.source, serde_json::json!({}));
         // If two included projects define a service, Compose gives the first one precedence.
         for include in document.remove("include").unwrap_or_default().items().iter().rev() {
             let chain = extend_chain(chain, document.source.file.to_string(), include, "include")?;
@@ -43,7 +43,7 @@ pub(super) fn merge_documents(
 }
 
 /// Removes the list items that have the identity of an earlier one. The last value takes the first position.
-pub(super) fn deduplicate(list: &mut Node, identity: &dyn Fn(&Node) -> String) {
+pub(super) fn deduplicate(list: &mut ComposeNode, identity: &dyn Fn(&ComposeNode) -> String) {
     let Data::List(items) = &mut list.data else { return };
     let mut positions = BTreeMap::new();
     for item in std::mem::take(items) {
@@ -55,7 +55,12 @@ pub(super) fn deduplicate(list: &mut Node, identity: &dyn Fn(&Node) -> String) {
     }
 }
 
-fn load_include(reader: &mut Reader, include: &Node, outer: Scope<'_>, chain: &[String]) -> Result<Node, Diagnostic> {
+fn load_include(
+    reader: &mut ProjectReader,
+    include: &ComposeNode,
+    outer: Scope<'_>,
+    chain: &[String],
+) -> Result<ComposeNode, Diagnostic> {
     let files = include.at("path").items();
     let first = files.first().ok_or_else(|| include.source.diagnostic("include: path is required"))?;
     let directory = include.get("project_directory").map_or(parent_of(first), |directory| Path::new(directory.text()));
@@ -84,17 +89,17 @@ fn load_include(reader: &mut Reader, include: &Node, outer: Scope<'_>, chain: &[
 
 /// Returns a service merged over the services that it extends.
 fn resolve_extends(
-    reader: &mut Reader,
-    services: &Node,
+    reader: &mut ProjectReader,
+    services: &ComposeNode,
     name: &str,
     scope: Scope<'_>,
     chain: &[String],
-) -> Result<Node, Diagnostic> {
+) -> Result<ComposeNode, Diagnostic> {
     let mut service = services.get(name).cloned().unwrap_or_default();
     reader.charge(service.size_bytes(), &service.source)?;
     let Some(extends) = service.remove("extends").filter(|extends| !extends.is_null()) else { return Ok(service) };
     let chain = extend_chain(chain, format!("{name} ({})", service.source), &extends, "extends")?;
-    let mut other = Node::default();
+    let mut other = ComposeNode::default();
     let services = match extends.get("file") {
         None => services,
         Some(file) => {
@@ -113,11 +118,11 @@ fn resolve_extends(
     apply_tags(&mut base);
     let (source, tag) = (service.source.clone(), service.tag.take());
     merge(&mut base, service, &["services", name]);
-    Ok(Node { source, tag, ..base })
+    Ok(ComposeNode { source, tag, ..base })
 }
 
 /// Tags stay in the result, because they also apply to the files that it is merged over.
-fn merge(base: &mut Node, mut over: Node, path: &[&str]) {
+fn merge(base: &mut ComposeNode, mut over: ComposeNode, path: &[&str]) {
     let is_replaced = match path {
         ["services", _, "command" | "entrypoint"] | ["services", _, "healthcheck", "test"] => true,
         ["services", _, "logging"] => {
@@ -142,14 +147,14 @@ fn merge(base: &mut Node, mut over: Node, path: &[&str]) {
 }
 
 /// Removes the values with `!reset`, and all tags.
-fn apply_tags(node: &mut Node) {
+fn apply_tags(node: &mut ComposeNode) {
     node.retain(&mut |_, child| {
         apply_tags(child);
         child.tag.take() != Some(MergeTag::Reset)
     });
 }
 
-fn extend_chain(chain: &[String], link: String, node: &Node, key: &str) -> Result<Vec<String>, Diagnostic> {
+fn extend_chain(chain: &[String], link: String, node: &ComposeNode, key: &str) -> Result<Vec<String>, Diagnostic> {
     if chain.contains(&link) {
         return Err(node.source.diagnostic(format!("{key} cycle: {} -> {link}", chain.join(" -> "))));
     }
@@ -159,7 +164,7 @@ fn extend_chain(chain: &[String], link: String, node: &Node, key: &str) -> Resul
     Ok([chain, &[link]].concat())
 }
 
-fn read_local(reader: &mut Reader, file: &Node) -> Result<Vec<Node>, Diagnostic> {
+fn read_local(reader: &mut ProjectReader, file: &ComposeNode) -> Result<Vec<ComposeNode>, Diagnostic> {
     if paths::is_remote(file.text()) {
         return Err(file
             .source
@@ -168,6 +173,6 @@ fn read_local(reader: &mut Reader, file: &Node) -> Result<Vec<Node>, Diagnostic>
     reader.read_documents(Path::new(file.text()), &file.source)
 }
 
-fn parent_of(file: &Node) -> &Path {
+fn parent_of(file: &ComposeNode) -> &Path {
     Path::new(file.text()).parent().unwrap_or(Path::new(""))
 }

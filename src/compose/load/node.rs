@@ -12,7 +12,7 @@ use crate::project::{SourceLine, SourceTree};
 pub(super) const NODE_BYTES: usize = 128;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Node {
+pub(super) struct ComposeNode {
     pub source: SourceLine,
     pub tag: Option<MergeTag>,
     pub data: Data,
@@ -31,11 +31,11 @@ pub(super) enum Data {
     #[default]
     Null,
     Scalar(Value),
-    List(Vec<Node>),
-    Map(BTreeMap<String, Node>),
+    List(Vec<ComposeNode>),
+    Map(BTreeMap<String, ComposeNode>),
 }
 
-impl Node {
+impl ComposeNode {
     /// Converts a value whose parts all come from one line.
     pub fn new(source: &SourceLine, value: Value) -> Self {
         let data = match value {
@@ -91,7 +91,7 @@ impl Node {
 
     /// The node at a dotted path, or null.
     pub fn at(&self, path: &str) -> &Self {
-        static NULL: LazyLock<Node> = LazyLock::new(Node::default);
+        static NULL: LazyLock<ComposeNode> = LazyLock::new(ComposeNode::default);
         path.split('.').try_fold(self, Self::get).unwrap_or(&NULL)
     }
 

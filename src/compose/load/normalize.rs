@@ -8,9 +8,9 @@ use shoal_model::sort::{CollectTree, SharedSort};
 
 use super::interpolate::Variables;
 use super::merge::deduplicate;
-use super::node::{Data, Node};
+use super::node::{ComposeNode, Data};
 use super::paths;
-use super::reader::{FileVariables, Reader};
+use super::reader::{FileVariables, ProjectReader};
 use super::validate::{RESOURCE_SECTIONS, references};
 use crate::project::Diagnostic;
 
@@ -20,8 +20,8 @@ const SETS: &str = "cap_add cap_drop dns dns_opt dns_search expose extra_hosts l
 
 /// Adds the content of `env_file` and `label_file`. Values in the Compose file take precedence.
 pub(super) fn read_service_files(
-    reader: &mut Reader,
-    root: &mut Node,
+    reader: &mut ProjectReader,
+    root: &mut ComposeNode,
     variables: &Variables,
 ) -> Result<(), Diagnostic> {
     for service in root.select("services.*") {
@@ -48,7 +48,7 @@ pub(super) fn read_service_files(
     Ok(())
 }
 
-pub(super) fn add_defaults(root: &mut Node, project: &str) {
+pub(super) fn add_defaults(root: &mut ComposeNode, project: &str) {
     root.mapping("name").set(project.into());
     for service in root.select("services.*") {
         add_implied_dependencies(service);
@@ -77,7 +77,7 @@ pub(super) fn add_defaults(root: &mut Node, project: &str) {
 }
 
 /// Removes the resources that no enabled service uses.
-pub(super) fn remove_unused(root: &mut Node) {
+pub(super) fn remove_unused(root: &mut ComposeNode) {
     for section in RESOURCE_SECTIONS {
         let used = root.at("services").entries().flat_map(|(_, service)| references(service, section));
         let used: BTreeSet<String> = used.map(|(name, _)| name.into()).collect_tree();
@@ -85,7 +85,7 @@ pub(super) fn remove_unused(root: &mut Node) {
     }
 }
 
-fn add_service_defaults(service: &mut Node) {
+fn add_service_defaults(service: &mut ComposeNode) {
     service.or_insert("command", Value::Null);
     service.or_insert("entrypoint", Value::Null);
     let has_network = !service.at("network_mode").text().is_empty() || service.at("networks").entries().len() > 0;
@@ -127,7 +127,7 @@ fn add_service_defaults(service: &mut Node) {
     }
 }
 
-fn complete_build(build: &mut Node) {
+fn complete_build(build: &mut ComposeNode) {
     if build.get("dockerfile_inline").is_none() {
         build.or_insert("dockerfile", "Dockerfile".into());
     }
@@ -140,7 +140,7 @@ fn complete_build(build: &mut Node) {
     ssh.set(keys.collect());
 }
 
-fn normalize_lists(service: &mut Node) {
+fn normalize_lists(service: &mut ComposeNode) {
     for target in service.select("volumes.*.target") {
         target.set(paths::clean_target(target.text()).into());
     }
@@ -160,21 +160,22 @@ fn normalize_lists(service: &mut Node) {
             }
         }
     }
-    let target = |mount: &Node| mount.at("target").scalar_text().unwrap_or(format!("/{}", mount.at("source").text()));
+    let target =
+        |mount: &ComposeNode| mount.at("target").scalar_text().unwrap_or(format!("/{}", mount.at("source").text()));
     for key in ["volumes", "devices", "secrets", "configs"] {
         service.select(key).into_iter().for_each(|mounts| deduplicate(mounts, &target));
     }
     for ports in service.select("ports") {
         deduplicate(ports, &|port| {
             let numbers = ["published", "target", "protocol"].map(|key| port.at(key).scalar_text().unwrap_or_default());
-            format!("{} {}", port.get("host_ip").map_or("0.0.0.0", Node::text), numbers.join(" "))
+            format!("{} {}", port.get("host_ip").map_or("0.0.0.0", ComposeNode::text), numbers.join(" "))
         });
     }
 }
 
-fn add_implied_dependencies(service: &mut Node) {
+fn add_implied_dependencies(service: &mut ComposeNode) {
     for pattern in ["links.*", "network_mode", "ipc", "pid", "uts", "volumes_from.*"] {
-        let nodes: Vec<Node> = service.select(pattern).into_iter().map(|node| node.clone()).collect();
+        let nodes: Vec<ComposeNode> = service.select(pattern).into_iter().map(|node| node.clone()).collect();
         for node in nodes {
             let name = match pattern {
                 "volumes_from.*" if node.text().starts_with("container:") => None,
@@ -182,7 +183,7 @@ fn add_implied_dependencies(service: &mut Node) {
                 _ => node.text().strip_prefix("service:"),
             };
             if let Some(name) = name.filter(|name| service.at("depends_on").get(name).is_none()) {
-                let dependency = Node::new(&node.source, json!({"restart": pattern != "volumes_from.*"}));
+                let dependency = ComposeNode::new(&node.source, json!({"restart": pattern != "volumes_from.*"}));
                 service.mapping("depends_on").insert(name, dependency);
             }
         }

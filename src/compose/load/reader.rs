@@ -11,7 +11,7 @@ use shoal_document::graph::{self, GraphContent, GraphNode};
 
 use super::dotenv;
 use super::interpolate::{Variables, interpolate};
-use super::node::{Data, MergeTag, NODE_BYTES, Node};
+use super::node::{ComposeNode, Data, MergeTag, NODE_BYTES};
 use crate::project::{Diagnostic, SourceLine};
 
 const FILE_LIMITS: Limits = Limits { max_depth: 64, ..Limits::REQUEST };
@@ -21,7 +21,7 @@ const MAX_PROJECT_BYTES: usize = 64 << 20;
 const FILE_BYTES: usize = 4096;
 
 #[derive(Default)]
-pub(super) struct Reader {
+pub(super) struct ProjectReader {
     pub warnings: BTreeSet<Diagnostic>,
     pub unset_variables: BTreeSet<Diagnostic>,
     pub relative_binds: BTreeSet<String>,
@@ -35,20 +35,20 @@ pub(super) struct Reader {
 #[derive(Default)]
 pub(super) struct FileVariables {
     pub values: Variables,
-    pub nodes: Node,
+    pub nodes: ComposeNode,
 }
 
-impl Reader {
+impl ProjectReader {
     pub fn new(current_directory: &Path) -> Self {
         Self { current_directory: current_directory.into(), ..Self::default() }
     }
 
     /// Reads a Compose file. `referrer` is the line that names it.
-    pub fn read_documents(&mut self, path: &Path, referrer: &SourceLine) -> Result<Vec<Node>, Diagnostic> {
+    pub fn read_documents(&mut self, path: &Path, referrer: &SourceLine) -> Result<Vec<ComposeNode>, Diagnostic> {
         self.parse(&self.read(path, referrer)?, &self.source_of(path))
     }
 
-    pub fn parse(&mut self, bytes: &[u8], file: &SourceLine) -> Result<Vec<Node>, Diagnostic> {
+    pub fn parse(&mut self, bytes: &[u8], file: &SourceLine) -> Result<Vec<ComposeNode>, Diagnostic> {
         let mut text = self.decode(bytes, file)?;
         if !text.ends_with('\n') {
             text.push('\n');
@@ -96,14 +96,14 @@ impl Reader {
             };
             let Some(value) = value else { continue };
             self.charge(NODE_BYTES + value.len(), &source)?;
-            found.nodes.insert(&name, Node::new(&source, value.as_str().into()));
+            found.nodes.insert(&name, ComposeNode::new(&source, value.as_str().into()));
             found.values.insert(name, value);
         }
         Ok(())
     }
 
     /// Substitutes the variables in all values. Keys stay as they are.
-    pub fn interpolate(&mut self, node: &mut Node, variables: &Variables) -> Result<(), Diagnostic> {
+    pub fn interpolate(&mut self, node: &mut ComposeNode, variables: &Variables) -> Result<(), Diagnostic> {
         if node.text().contains('$') {
             node.set(self.substitute(node.text(), &[variables], &node.source)?.into());
         }
@@ -144,8 +144,8 @@ impl Reader {
         index: usize,
         file: &SourceLine,
         depth: usize,
-    ) -> Result<Node, Diagnostic> {
-        let Some(node) = nodes.get(index) else { return Ok(Node::new(file, Value::Null)) };
+    ) -> Result<ComposeNode, Diagnostic> {
+        let Some(node) = nodes.get(index) else { return Ok(ComposeNode::new(file, Value::Null)) };
         let source = file.with_line(node.line);
         if depth > FILE_LIMITS.max_depth {
             return Err(source.diagnostic(format!("exceeded max depth of {}", FILE_LIMITS.max_depth)));
@@ -161,14 +161,14 @@ impl Reader {
         };
         let data = match &node.content {
             _ if tag == Some(MergeTag::Reset) => Data::Null,
-            GraphContent::Scalar(value) => Node::new(&source, value.clone()).data,
+            GraphContent::Scalar(value) => ComposeNode::new(&source, value.clone()).data,
             GraphContent::Sequence(children) => {
                 let items = children.iter().map(|child| self.expand(nodes, *child, file, depth + 1));
                 Data::List(items.collect::<Result<_, _>>()?)
             }
             GraphContent::Mapping(children) => self.expand_mapping(nodes, children, file, depth + 1)?,
         };
-        let node = Node { source, tag, data };
+        let node = ComposeNode { source, tag, data };
         self.charge(NODE_BYTES + node.text().len(), &node.source)?;
         Ok(node)
     }
@@ -184,7 +184,7 @@ impl Reader {
         for [key, value] in children.as_chunks().0 {
             let key = self.expand(nodes, *key, file, depth)?;
             let name = key.scalar_text().ok_or_else(|| key.source.diagnostic("a key must be a string; quote it"))?;
-            let value = Node { source: key.source.clone(), ..self.expand(nodes, *value, file, depth)? };
+            let value = ComposeNode { source: key.source.clone(), ..self.expand(nodes, *value, file, depth)? };
             if let Some(first) = fields.insert(name.clone(), value) {
                 return Err(key
                     .source
@@ -192,7 +192,7 @@ impl Reader {
             }
         }
         let bases = match fields.remove("<<") {
-            Some(Node { data: Data::List(bases), .. }) => bases,
+            Some(ComposeNode { data: Data::List(bases), .. }) => bases,
             base => base.into_iter().collect(),
         };
         for base in bases {

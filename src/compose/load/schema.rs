@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use self::Shape::{
+use self::KeyShape::{
     Bytes, Choice, Command, Context, Environment, FileMode, Hosts, Kept, Labels, List, Map, Names, Path, Record,
     Scalar, ScalarOr, Short, Text,
 };
 use super::short;
 use super::units::{self, Parsed};
 
-pub(super) enum Shape {
+pub(super) enum KeyShape {
     Text,
     /// One of these space-separated words.
     Choice(&'static str),
@@ -23,27 +23,27 @@ pub(super) enum Shape {
     /// A list of words, or a command line.
     Command,
     /// A mapping, or a list of `KEY=VALUE`. A missing value is empty.
-    Labels(&'static Shape),
+    Labels(&'static KeyShape),
     /// Like `Labels`, but a missing value comes from the environment.
     Environment,
     /// Host names with addresses, as a mapping or a list.
     Hosts,
     /// A single scalar stands for a list of one item.
-    List(&'static Shape),
-    Map(&'static Shape),
+    List(&'static KeyShape),
+    Map(&'static KeyShape),
     /// A mapping, or a list of its keys.
-    Names(&'static Shape),
+    Names(&'static KeyShape),
     /// Groups of space-separated keys. Keys that start with `x-` are always allowed.
-    Record(&'static [(&'static str, Shape)]),
+    Record(&'static [(&'static str, KeyShape)]),
     /// The function expands a scalar to the long syntax.
-    Short(fn(&str) -> Parsed, &'static Shape),
+    Short(fn(&str) -> Parsed, &'static KeyShape),
     /// The first shape for a scalar, and the second for a collection.
-    ScalarOr(&'static Shape, &'static Shape),
+    ScalarOr(&'static KeyShape, &'static KeyShape),
     /// Zero or false differs from an absent value, so the model keeps it.
-    Kept(&'static Shape),
+    Kept(&'static KeyShape),
 }
 
-pub(super) static PROJECT: Shape = Record(&[
+pub(super) static PROJECT: KeyShape = Record(&[
     ("name version", Text),
     ("include", List(&Short(|path| Ok(json!({"path": path})), &INCLUDE))),
     ("services", Kept(&Map(&SERVICE))),
@@ -54,15 +54,15 @@ pub(super) static PROJECT: Shape = Record(&[
     ("models", Map(&Record(&[("name model", Text), ("context_size", INTEGER), ("runtime_flags", TEXTS)]))),
 ]);
 
-const BOOLEAN: Shape = Scalar(units::boolean);
-const INTEGER: Shape = Scalar(units::integer);
-const COUNT: Shape = Scalar(units::count);
-const NUMBER: Shape = Scalar(units::number);
-const DURATION: Shape = Scalar(units::duration);
-const TEXTS: Shape = List(&Text);
-const LABELS: Shape = Labels(&Text);
+const BOOLEAN: KeyShape = Scalar(units::boolean);
+const INTEGER: KeyShape = Scalar(units::integer);
+const COUNT: KeyShape = Scalar(units::count);
+const NUMBER: KeyShape = Scalar(units::number);
+const DURATION: KeyShape = Scalar(units::duration);
+const TEXTS: KeyShape = List(&Text);
+const LABELS: KeyShape = Labels(&Text);
 
-const SERVICE: Shape = Record(&[
+const SERVICE: KeyShape = Record(&[
     ("image container_name hostname domainname user working_dir platform restart runtime stop_signal", Text),
     ("cgroup_parent cpuset ipc isolation mac_address network_mode pid userns_mode uts", Text),
     ("pull_policy pull_refresh_after", Text),
@@ -103,7 +103,7 @@ const SERVICE: Shape = Record(&[
     ("provider", Record(&[("type", Text), ("options", Map(&TEXTS))])),
 ]);
 
-const BUILD: Shape = Record(&[
+const BUILD: KeyShape = Record(&[
     ("context", Context),
     ("additional_contexts", Labels(&Context)),
     ("dockerfile dockerfile_inline isolation network provenance sbom target", Text),
@@ -118,26 +118,26 @@ const BUILD: Shape = Record(&[
     ("ulimits", ULIMITS),
 ]);
 
-const DEPENDENCY: Shape = Record(&[
+const DEPENDENCY: KeyShape = Record(&[
     ("condition", Choice("service_started service_healthy service_completed_successfully")),
     ("restart", BOOLEAN),
     ("required", Kept(&BOOLEAN)),
 ]);
 
-const ATTACHMENT: Shape = Record(&[
+const ATTACHMENT: KeyShape = Record(&[
     ("aliases link_local_ips", TEXTS),
     ("interface_name ipv4_address ipv6_address mac_address", Text),
     ("priority gw_priority", INTEGER),
     ("driver_opts", LABELS),
 ]);
 
-const PORT: Shape = Record(&[
+const PORT: KeyShape = Record(&[
     ("name mode published protocol app_protocol", Text),
     ("host_ip", Scalar(units::address)),
     ("target", Scalar(units::port)),
 ]);
 
-const MOUNT: Shape = Record(&[
+const MOUNT: KeyShape = Record(&[
     ("type", Choice("bind volume tmpfs image cluster npipe")),
     ("source target consistency", Text),
     ("read_only", BOOLEAN),
@@ -147,14 +147,14 @@ const MOUNT: Shape = Record(&[
     ("image", Record(&[("subpath", Text)])),
 ]);
 
-const HEALTHCHECK: Shape = Record(&[
+const HEALTHCHECK: KeyShape = Record(&[
     ("test", Short(|line| Ok(json!(["CMD-SHELL", line])), &TEXTS)),
     ("interval timeout start_period start_interval", Kept(&DURATION)),
     ("retries", Kept(&COUNT)),
     ("disable", BOOLEAN),
 ]);
 
-const DEPLOY: Shape = Record(&[
+const DEPLOY: KeyShape = Record(&[
     ("mode endpoint_mode", Text),
     ("replicas", Kept(&COUNT)),
     ("labels", LABELS),
@@ -164,7 +164,7 @@ const DEPLOY: Shape = Record(&[
     ("placement", PLACEMENT),
 ]);
 
-const UPDATE: Shape = Record(&[
+const UPDATE: KeyShape = Record(&[
     ("parallelism", Kept(&COUNT)),
     ("delay monitor", DURATION),
     ("failure_action", Text),
@@ -172,7 +172,7 @@ const UPDATE: Shape = Record(&[
     ("order", Choice("start-first stop-first")),
 ]);
 
-const RESOURCES: Shape = Record(&[
+const RESOURCES: KeyShape = Record(&[
     ("cpus", NUMBER),
     ("memory", Bytes),
     ("pids", INTEGER),
@@ -180,21 +180,21 @@ const RESOURCES: Shape = Record(&[
     ("generic_resources", List(&Record(&[("discrete_resource_spec", Record(&[("kind", Text), ("value", INTEGER)]))]))),
 ]);
 
-const DEVICE_REQUEST: Shape = Record(&[
+const DEVICE_REQUEST: KeyShape = Record(&[
     ("capabilities device_ids", TEXTS),
     ("count", Scalar(units::device_count)),
     ("driver", Text),
     ("options", LABELS),
 ]);
 
-const HOOK: Shape = Record(&[
+const HOOK: KeyShape = Record(&[
     ("command", Command),
     ("image user working_dir", Text),
     ("privileged per_replica", BOOLEAN),
     ("environment", Environment),
 ]);
 
-const WATCH: Shape = Record(&[
+const WATCH: KeyShape = Record(&[
     ("path", Path),
     ("action target", Text),
     ("ignore include", TEXTS),
@@ -202,13 +202,13 @@ const WATCH: Shape = Record(&[
     ("initial_sync", BOOLEAN),
 ]);
 
-const BLOCK_IO: Shape = Record(&[
+const BLOCK_IO: KeyShape = Record(&[
     ("weight", COUNT),
     ("weight_device", List(&Record(&[("path", Text), ("weight", COUNT)]))),
     ("device_read_bps device_read_iops device_write_bps device_write_iops", List(&DEVICE_RATE)),
 ]);
 
-const NETWORK: Shape = Record(&[
+const NETWORK: KeyShape = Record(&[
     ("name driver", Text),
     ("driver_opts labels", LABELS),
     ("external", EXTERNAL),
@@ -217,33 +217,33 @@ const NETWORK: Shape = Record(&[
     ("ipam", Record(&[("driver", Text), ("options", LABELS), ("config", List(&ADDRESS_POOL))])),
 ]);
 
-const SECRET: Shape = Record(&[
+const SECRET: KeyShape = Record(&[
     ("name environment driver template_driver", Text),
     ("file", Path),
     ("driver_opts labels", LABELS),
     ("external", EXTERNAL),
 ]);
 
-const CONFIG: Shape = Record(&[
+const CONFIG: KeyShape = Record(&[
     ("name environment content template_driver", Text),
     ("file", Path),
     ("labels", LABELS),
     ("external", EXTERNAL),
 ]);
 
-const FILE_REFERENCES: Shape = List(&Short(|name| Ok(json!({"source": name})), &FILE_REFERENCE));
-const FILE_REFERENCE: Shape = Record(&[("source target uid gid", Text), ("mode", FileMode)]);
-const RESTART_POLICY: Shape =
+const FILE_REFERENCES: KeyShape = List(&Short(|name| Ok(json!({"source": name})), &FILE_REFERENCE));
+const FILE_REFERENCE: KeyShape = Record(&[("source target uid gid", Text), ("mode", FileMode)]);
+const RESTART_POLICY: KeyShape =
     Record(&[("condition", Text), ("delay window", Kept(&DURATION)), ("max_attempts", Kept(&COUNT))]);
-const PLACEMENT: Shape = Record(&[
+const PLACEMENT: KeyShape = Record(&[
     ("constraints", TEXTS),
     ("preferences", List(&Record(&[("spread", Text)]))),
     ("max_replicas_per_node", COUNT),
 ]);
-const VOLUME: Shape = Record(&[("name driver", Text), ("driver_opts labels", LABELS), ("external", EXTERNAL)]);
-const EXTERNAL: Shape = ScalarOr(&BOOLEAN, &Record(&[("name", Text)]));
-const ULIMITS: Shape = Map(&ScalarOr(&INTEGER, &Record(&[("soft hard", INTEGER)])));
-const ADDRESS_POOL: Shape = Record(&[("subnet ip_range gateway", Text), ("aux_addresses", LABELS)]);
-const DEVICE_RATE: Shape = Record(&[("path", Text), ("rate", Bytes)]);
-const ENV_FILE: Shape = Record(&[("path", Path), ("format", Choice("raw")), ("required", BOOLEAN)]);
-const INCLUDE: Shape = Record(&[("path", List(&Context)), ("env_file", List(&Path)), ("project_directory", Path)]);
+const VOLUME: KeyShape = Record(&[("name driver", Text), ("driver_opts labels", LABELS), ("external", EXTERNAL)]);
+const EXTERNAL: KeyShape = ScalarOr(&BOOLEAN, &Record(&[("name", Text)]));
+const ULIMITS: KeyShape = Map(&ScalarOr(&INTEGER, &Record(&[("soft hard", INTEGER)])));
+const ADDRESS_POOL: KeyShape = Record(&[("subnet ip_range gateway", Text), ("aux_addresses", LABELS)]);
+const DEVICE_RATE: KeyShape = Record(&[("path", Text), ("rate", Bytes)]);
+const ENV_FILE: KeyShape = Record(&[("path", Path), ("format", Choice("raw")), ("required", BOOLEAN)]);
+const INCLUDE: KeyShape = Record(&[("path", List(&Context)), ("env_file", List(&Path)), ("project_directory", Path)]);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::node::Node;
+use super::node::ComposeNode;
 use crate::project::Diagnostic;
 
 pub(super) const RESOURCE_SECTIONS: [&str; 5] = ["networks", "volumes", "secrets", "configs", "models"];
@@ -17,10 +17,10 @@ const SYNONYMS: [(&str, &str); 5] = [
 ];
 
 /// The offending node, and a message without the name of its service or resource.
-type Violation<'a> = (&'a Node, String);
+type Violation<'a> = (&'a ComposeNode, String);
 
 /// `disabled` is the sorted list of the services without an active profile.
-pub(super) fn check(root: &Node, disabled: &[String]) -> Result<(), Diagnostic> {
+pub(super) fn check(root: &ComposeNode, disabled: &[String]) -> Result<(), Diagnostic> {
     let services = root.at("services");
     match services.entries().len() + disabled.len() {
         0 => return Err(root.source.diagnostic("the Compose file defines no services")),
@@ -53,7 +53,7 @@ pub(super) fn check(root: &Node, disabled: &[String]) -> Result<(), Diagnostic> 
 }
 
 /// The names of a top-level section that a service uses.
-pub(super) fn references<'a>(service: &'a Node, section: &str) -> Vec<(&'a str, &'a Node)> {
+pub(super) fn references<'a>(service: &'a ComposeNode, section: &str) -> Vec<(&'a str, &'a ComposeNode)> {
     let mut found: Vec<_> = service.at(section).entries().map(|(name, node)| (name.as_str(), node)).collect();
     for item in service.at(section).items().iter().chain(service.at("build").at(section).items()) {
         let source = item.at("source").text();
@@ -64,7 +64,7 @@ pub(super) fn references<'a>(service: &'a Node, section: &str) -> Vec<(&'a str, 
     found
 }
 
-fn check_service(service: &Node) -> Result<(), Violation<'_>> {
+fn check_service(service: &ComposeNode) -> Result<(), Violation<'_>> {
     let has = |path| !service.at(path).text().is_empty() || service.at(path).entries().len() > 0;
     if !has("image") && !has("build") && !has("provider") {
         return Err((service, "image or build is required".into()));
@@ -92,9 +92,9 @@ fn check_service(service: &Node) -> Result<(), Violation<'_>> {
     }
 }
 
-fn check_lists(service: &Node) -> Result<(), Violation<'_>> {
+fn check_lists(service: &ComposeNode) -> Result<(), Violation<'_>> {
     for (list, key) in [("ports", "target"), ("volumes", "type"), ("volumes", "target"), ("devices", "source")] {
-        let is_incomplete = |item: &&Node| item.at(key).scalar_text().is_none_or(|value| value.is_empty());
+        let is_incomplete = |item: &&ComposeNode| item.at(key).scalar_text().is_none_or(|value| value.is_empty());
         if let Some(item) = service.at(list).items().iter().find(is_incomplete) {
             return Err((item, format!("{key} is required in each item of {list}")));
         }
@@ -112,7 +112,11 @@ fn check_lists(service: &Node) -> Result<(), Violation<'_>> {
     Ok(())
 }
 
-fn check_references<'a>(root: &Node, service: &'a Node, disabled: &[String]) -> Result<(), Violation<'a>> {
+fn check_references<'a>(
+    root: &ComposeNode,
+    service: &'a ComposeNode,
+    disabled: &[String],
+) -> Result<(), Violation<'a>> {
     for section in RESOURCE_SECTIONS {
         for (name, node) in references(service, section) {
             if root.at(section).get(name).is_none() {
@@ -132,7 +136,7 @@ fn check_references<'a>(root: &Node, service: &'a Node, disabled: &[String]) -> 
     Ok(())
 }
 
-fn check_resource<'a>(section: &str, resource: &'a Node) -> Result<(), Violation<'a>> {
+fn check_resource<'a>(section: &str, resource: &'a ComposeNode) -> Result<(), Violation<'a>> {
     let count = |keys: [&str; 3]| keys.iter().filter(|key| resource.get(key).is_some()).count();
     let is_external = resource.at("external").as_bool() == Some(true);
     let lacks_source = !is_external && count(["file", "environment", "content"]) != 1;
@@ -148,7 +152,7 @@ fn check_resource<'a>(section: &str, resource: &'a Node) -> Result<(), Violation
 }
 
 fn check_cycles<'a>(
-    services: &'a Node,
+    services: &'a ComposeNode,
     name: &'a str,
     chain: &mut Vec<&'a str>,
     visited: &mut BTreeSet<&'a str>,
