@@ -60,5 +60,5 @@ prints kept get configmap/notes -o yaml
 prints web compose down
 prints removed image rm --pushed app:1
 
-if "$shoal" up 2>refusal; then exit 1; fi
+if "$shoal" up --help 2>refusal; then exit 1; fi
 grep 'needs the full binary' refusal
