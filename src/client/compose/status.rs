@@ -12,6 +12,7 @@ use crate::client::{TABLE, escape, warnings};
 use crate::diagnosis;
 use crate::failure::Failure;
 use crate::get::table::ObjectTable;
+use shoal_compose::translate::object_name;
 use shoal_document::pointer::{at, list, number, text};
 
 /// How long a LoadBalancer Service may take to get an address after its pods are ready.
@@ -22,7 +23,12 @@ const MAX_HOSTS: usize = 3;
 const COLUMNS: [&str; 8] = ["Name", "Service", "Ready", "Status", "Restarts", "Age", "Node", "Ports"];
 
 pub async fn print_pods(flags: &ComposeFlags, options: &ComposePsFlags) -> Result<(), Failure> {
-    let (name, _) = local::identify(flags, &options.services)?;
+    let (name, project) = local::identify(flags, &options.services)?;
+    let mut services = options.services.clone();
+    if let Some(project) = project {
+        services.extend(local::entries(&project.model, "/services").map(|(name, _)| name.clone()));
+        services.extend(project.disabled_services);
+    }
     let deployed = DeployedProject::open(&flags.client, &name).await?;
     let selector = deployed.selector(&options.services);
     let routes = list_routes(&deployed, &selector).await?;
@@ -32,7 +38,7 @@ pub async fn print_pods(flags: &ComposeFlags, options: &ComposePsFlags) -> Resul
     let rows = list(&table, "/rows")
         .iter()
         .filter(|row| options.all || text(row, "/object/status/phase") != "Succeeded")
-        .map(|row| describe_pod(row, &routes));
+        .map(|row| describe_pod(row, &routes, &services));
     if options.quiet {
         rows.filter_map(|row| row.into_iter().next()).for_each(|name| println!("{name}"));
     } else if options.format == "json" {
@@ -55,7 +61,7 @@ pub async fn print_addresses(deployed: &DeployedProject, services: &[String]) ->
     objects.extend(deployed.list("pods", &selector).await?);
     let mut rows = Vec::new();
     for object in objects.iter().filter(|object| at(object, "/metadata/deletionTimestamp").is_null()) {
-        let service = service_of(object).unwrap_or_default();
+        let service = written_name(object, services);
         rows.extend(addresses(object, MAX_HOSTS).into_iter().map(|address| vec![service.to_owned(), address]));
     }
     if !rows.is_empty() {
@@ -80,15 +86,21 @@ async fn list_routes(deployed: &DeployedProject, selector: &str) -> Result<Vec<V
 }
 
 /// The [`COLUMNS`] for a row of the server's table of pods, which starts with name, ready, status, restarts and age.
-fn describe_pod(row: &Value, routes: &[Value]) -> Vec<String> {
+fn describe_pod(row: &Value, routes: &[Value], services: &[String]) -> Vec<String> {
     let pod = at(row, "/object");
     let sources = routes.iter().filter(|route| service_of(route) == service_of(pod)).chain([pod]);
     let ports: Vec<_> = sources.flat_map(|object| addresses(object, 1)).collect();
     let states = list(row, "/cells").iter().skip(1).take(4);
-    let mut cells = vec![text(pod, "/metadata/name").to_owned(), service_of(pod).unwrap_or_default().to_owned()];
+    let mut cells = vec![text(pod, "/metadata/name").to_owned(), written_name(pod, services).to_owned()];
     cells.extend(states.map(|cell| cell.as_str().map_or_else(|| cell.to_string(), str::to_owned)));
     cells.extend([text(pod, "/spec/nodeName").to_owned(), ports.join(", ")]);
     cells
+}
+
+/// The object's service as the file names it. The label differs for a name such as `my_app`.
+fn written_name<'a>(object: &'a Value, services: &'a [String]) -> &'a str {
+    let label = service_of(object).unwrap_or_default();
+    services.iter().find(|name| object_name(name) == label).map_or(label, String::as_str)
 }
 
 /// The addresses at which an Ingress, a Service or a pod accepts clients from outside the cluster.
@@ -129,6 +141,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn compose_shows_a_service_by_its_name_in_the_file() {
+        let pod = json!({ "metadata": { "labels": { "compose.shoal.dev/service": object_name("my_app") } } });
+        assert_eq!(written_name(&pod, &["my-app", "my_app"].map(str::to_owned)), "my_app");
+    }
 
     #[test]
     fn compose_shows_each_kind_of_address() {

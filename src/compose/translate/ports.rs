@@ -10,6 +10,9 @@ use super::draft::{ServiceDraft, merge};
 use super::keys::ModelKey;
 use super::names::{HOST_LABEL, PORT_LABEL, is_dns_name, object_name};
 
+/// A range in `expose` can have thousands of ports.
+const MAX_LISTED_PORTS: usize = 100;
+
 /// A protocol in upper case, and a port number.
 pub(super) type ProtocolPort = (String, u16);
 
@@ -62,6 +65,14 @@ pub(super) fn translate(draft: &mut ServiceDraft<'_>, taken: &mut BTreeMap<Proto
     add_service(draft, "random", &random, json!({ "type": "NodePort" }));
     ports.proxied = add_ingress(draft, &ports.all);
     ports.all.extend(ports.proxied.map(|port| ("TCP".to_owned(), port)));
+    // The diagnosis reports a Service whose target is missing from a container's list of ports.
+    if draft.container.get("ports").is_some() {
+        for (protocol, port) in ports.all.iter().take(MAX_LISTED_PORTS) {
+            if !is_declared(draft, protocol, *port) {
+                draft.set_container(json!({ "ports": [{ "containerPort": port, "protocol": protocol }] }));
+            }
+        }
+    }
     ports
 }
 
@@ -114,9 +125,8 @@ fn add_host_port(
     address: Option<IpAddr>,
 ) {
     let (protocol, target) = target;
-    let mut known = draft.container.get("ports").and_then(Value::as_array).into_iter().flatten();
     // Server-side apply identifies a container's ports by these two fields.
-    if known.any(|other| other["containerPort"] == *target && other["protocol"] == *protocol) {
+    if is_declared(draft, protocol, *target) {
         return key.warn("ignored: a container port can be bound to only one address and port of its node");
     }
     if let Some(address) = address {
@@ -127,6 +137,11 @@ fn add_host_port(
     draft.is_exclusive = true;
     let port = json!({ "containerPort": target, "protocol": protocol, "hostPort": port, "hostIP": address });
     draft.set_container(json!({ "ports": [port] }));
+}
+
+fn is_declared(draft: &ServiceDraft<'_>, protocol: &str, port: u16) -> bool {
+    let mut known = draft.container.get("ports").and_then(Value::as_array).into_iter().flatten();
+    known.any(|other| other["containerPort"] == port && other["protocol"] == protocol)
 }
 
 /// Returns the container port behind the host names.

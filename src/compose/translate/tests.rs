@@ -79,6 +79,7 @@ fn service_keys_become_fields_without_warnings() {
         ("tmpfs: ['/t:size=2m']", POD, "/volumes/0/emptyDir/sizeLimit", json!("2Mi")),
         ("network_mode: host", POD, "/hostNetwork", json!(true)),
         ("deploy: {replicas: 0}", "/spec", "/replicas", json!(0)),
+        ("ports: [{target: 1, published: '1', mode: host}, '3:2']", CONTAINER, "/ports/1/containerPort", json!(2)),
         ("restart: always", "/spec", "/minReadySeconds", json!(5)),
         ("healthcheck: {test: ok}", "/spec", "/minReadySeconds", Value::Null),
         ("deploy: {update_config: {monitor: 30s}}", "/spec", "/minReadySeconds", json!(30)),
