@@ -6,6 +6,8 @@ mkdir -p $outside /var/lib/shoal/images
 mount -t tmpfs tmpfs /mnt
 echo "$address $HOSTNAME $site" >>/etc/hosts
 export STORAGE_DRIVER=vfs BUILDAH_ISOLATION=chroot
+# `shoal image push` tries docker and podman first, if they are installed.
+export DOCKER_HOST=unix://$outside/no-engine CONTAINER_HOST=unix://$outside/no-engine
 
 docker() {
   case "$1 $2" in
