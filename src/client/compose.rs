@@ -24,7 +24,7 @@ use crate::arguments::objects::ExecFlags;
 use crate::client;
 use crate::failure::Failure;
 use crate::{exec, logs};
-use shoal_compose::translate::{object_name, translate};
+use shoal_compose::translate::{BIND_ANNOTATION, object_name, translate};
 use shoal_document::pointer::{at, list, text};
 
 /// Runs a subcommand of `shoal compose`.
@@ -56,8 +56,8 @@ async fn down(flags: &ComposeFlags, options: &ComposeDownFlags) -> Result<(), Fa
         declared = Some(local::into_objects(translate(&project, &facts))?);
     }
     objects.retain(|object| {
-        let is_declared = declared.as_ref().is_none_or(|declared| deployed::is_among(object, declared));
-        let is_deleted = text(object, "/kind") != CLAIM || (options.volumes && is_declared);
+        let is_deleted =
+            text(object, "/kind") != CLAIM || (options.volumes && is_project_volume(object, declared.as_deref()));
         if !is_deleted {
             println!("persistentvolumeclaim/{} kept", text(object, "/metadata/name"));
         }
@@ -78,6 +78,12 @@ async fn down(flags: &ComposeFlags, options: &ComposeDownFlags) -> Result<(), Fa
         });
     }
     deployed.delete(&others, options.wait_timeout).await
+}
+
+/// Whether `down -v` applies to a claim. Docker Compose never deletes the data of a bind mount.
+fn is_project_volume(claim: &Value, declared: Option<&[Value]>) -> bool {
+    at(claim, "/metadata/annotations").get(BIND_ANNOTATION).is_none()
+        && declared.is_none_or(|declared| deployed::is_among(claim, declared))
 }
 
 /// Selects a running pod of the service, and returns the equivalent flags of `shoal exec`.
@@ -167,6 +173,18 @@ fn print_document(document: &Value, format: &str) -> Result<(), Failure> {
 #[cfg(unix)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn compose_down_keeps_the_data_of_bind_mounts() {
+        let volume = json!({ "kind": CLAIM, "metadata": { "name": "a" } });
+        let bind = json!({ "kind": CLAIM, "metadata": { "name": "b", "annotations": { BIND_ANNOTATION: "true" } } });
+        let both = [volume.clone(), bind.clone()];
+        for declared in [None, Some(both.as_slice())] {
+            assert!(is_project_volume(&volume, declared));
+            assert!(!is_project_volume(&bind, declared));
+        }
+        assert!(!is_project_volume(&volume, Some(std::slice::from_ref(&bind))));
+    }
 
     #[test]
     fn compose_exec_sets_the_directory_and_variables() {

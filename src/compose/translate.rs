@@ -24,7 +24,9 @@ pub use self::container::BUILD_KEYS;
 use self::draft::{ServiceDraft, merge};
 pub use self::facts::{LocalContent, LocalFile, MAX_LOCAL_BYTES, MAX_LOCAL_FILES, ProjectFacts};
 use self::keys::KeyTracker;
-pub use self::names::{DIGEST_ANNOTATION, HOST_LABEL, PROJECT_LABEL, SERVICE_LABEL, built_image, object_name};
+pub use self::names::{
+    BIND_ANNOTATION, DIGEST_ANNOTATION, HOST_LABEL, PROJECT_LABEL, SERVICE_LABEL, built_image, object_name,
+};
 use self::storage::ProjectStorage;
 pub use self::storage::local_paths;
 use crate::project::{Diagnostic, Project};

@@ -87,7 +87,10 @@ fn add_planned(draft: &mut ServiceDraft<'_>, mount: &PlannedMount<'_>) -> Option
             source
         }
         Backing::Memory => memory(key.at("tmpfs.size").number()),
-        Backing::Inline(source) => source.clone(),
+        Backing::Inline(source) => {
+            draft.is_exclusive |= !mount.is_read_only && source.pointer("/nfs/readOnly") == Some(&Value::Bool(false));
+            source.clone()
+        }
     };
     if !matches!(mount.backing, Backing::Host(_)) {
         key.at("bind.selinux").accept();

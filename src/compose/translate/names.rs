@@ -6,6 +6,8 @@ pub const PROJECT_LABEL: &str = "compose.shoal.dev/project";
 pub const SERVICE_LABEL: &str = "compose.shoal.dev/service";
 /// On a Job, whose spec is immutable: the digest of that spec.
 pub const DIGEST_ANNOTATION: &str = "compose.shoal.dev/digest";
+/// On a PersistentVolumeClaim that replaces a bind-mounted directory, which `down -v` must keep.
+pub const BIND_ANNOTATION: &str = "compose.shoal.dev/bind";
 /// The Compose label with the public host names of a service.
 pub const HOST_LABEL: &str = "shoal.dev/host";
 /// The Compose label with the container port behind those host names.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::facts::{LocalContent, ProjectFacts};
 use super::keys::{KeyTracker, ModelKey};
-use super::names::{external_name, object_name};
+use super::names::{BIND_ANNOTATION, external_name, object_name};
 use crate::project::Project;
 
 const DEFAULT_SIZE: &str = "1Gi";
@@ -47,6 +47,8 @@ pub(super) struct ProjectStorage<'a> {
     writable: BTreeSet<String>,
     /// The sizes of the claims to create.
     sizes: BTreeMap<String, String>,
+    /// The claims that replace a directory on the client.
+    directories: BTreeSet<String>,
     /// By service.
     mounts: BTreeMap<String, Vec<PlannedMount<'a>>>,
     /// The services that depend on each claim.
@@ -74,6 +76,7 @@ impl<'a> ProjectStorage<'a> {
             root: root.clone(),
             writable,
             sizes: BTreeMap::new(),
+            directories: BTreeSet::new(),
             mounts: BTreeMap::new(),
             users: BTreeMap::new(),
         };
@@ -94,10 +97,11 @@ impl<'a> ProjectStorage<'a> {
     pub fn claims(&self) -> Vec<Value> {
         let claim = |(name, size): (&String, &String)| {
             let pinned = (*name == self.host_claim()).then_some("true");
+            let bind = self.directories.contains(name).then_some("true");
             json!({
                 "apiVersion": "v1",
                 "kind": "PersistentVolumeClaim",
-                "metadata": { "name": name, "annotations": { "local.shoal.dev/pinned": pinned } },
+                "metadata": { "name": name, "annotations": { "local.shoal.dev/pinned": pinned, BIND_ANNOTATION: bind } },
                 "spec": {
                     "accessModes": ["ReadWriteOnce"],
                     "resources": { "requests": { "storage": size } },
@@ -242,6 +246,7 @@ impl<'a> ProjectStorage<'a> {
         }
         if let Some(directory) = self.data_directory(&path) {
             let name = self.directory_claim(directory);
+            self.directories.insert(name.clone());
             let state = if content.is_empty() { "is missing or empty" } else { "is not copied" };
             key.note(&format!("{path} {state}; a directory in the PersistentVolumeClaim {name} takes its place"));
             let below = relative_path(directory, Path::new(&path));
@@ -266,7 +271,8 @@ impl<'a> ProjectStorage<'a> {
         // An existing claim wins, so that neither a new local file nor a new mount hides its data.
         match content {
             LocalContent::File(_) => None,
-            _ if !content.is_empty() => Some(path).filter(|path| is_writable(path)).filter(exists),
+            _ if !content.is_empty() && !is_writable(path) => None,
+            _ if !content.is_empty() => path.ancestors().filter(|above| is_writable(above)).find(exists),
             _ => path.ancestors().find(exists).or_else(|| {
                 let is_data =
                     |above: &&Path| is_writable(above) && self.facts.content(&above.to_string_lossy()).is_empty();

@@ -95,6 +95,7 @@ fn service_keys_become_fields_without_warnings() {
 fn unapplied_keys_are_named_with_file_and_line() {
     for (keys, path, is_error) in [
         ("restart: 'no'", "restart", false),
+        ("volumes: [/x], deploy: {update_config: {order: start-first}}", "deploy.update_config.order", false),
         ("ulimits: {nproc: 5}", "ulimits", false),
         ("deploy: {resources: {limits: {memory: 1g, pids: 5}}}", "deploy.resources.limits.pids", false),
         ("networks: {back: {ipv4_address: 10.0.0.1}}", "networks.back.ipv4_address", false),
@@ -208,6 +209,34 @@ fn data_directory_keeps_its_claim_when_local_files_appear() {
     later.claims.extend(claims(&first, "a"));
     later.files.insert("/shop/data".into(), LocalContent::TooLarge);
     assert_eq!(convert_with(&services, &later).objects, first.objects);
+}
+
+#[test]
+fn nested_data_directory_keeps_its_claim_when_local_files_appear() {
+    let services = ["volumes: ['./site:/x']", "volumes: ['./site/a:/x']"];
+    let mut later = facts();
+    let first = convert_with(&services, &ProjectFacts { files: BTreeMap::new(), ..facts() });
+    later.claims.extend(claims(&first, "a"));
+    later.files.insert("/shop/site/a".into(), LocalContent::Directory([("index.html".to_owned(), file("x"))].into()));
+    assert_eq!(convert_with(&services, &later).objects, first.objects);
+}
+
+#[test]
+fn only_claims_of_directories_are_marked_as_binds() {
+    let result = convert(&["volumes: ['./data:/x', 'one:/y', /z]"]);
+    let marked = result.objects.iter().filter(|object| object["metadata"]["annotations"][BIND_ANNOTATION] == "true");
+    let names: Vec<_> = marked.map(|object| &object["metadata"]["name"]).collect();
+    assert_eq!(json!(names), json!([object_name("shop/data")]));
+}
+
+#[test]
+fn writer_of_an_nfs_volume_stops_before_its_replacement_starts() {
+    let volumes = "volumes: {v: {driver_opts: {type: nfs, o: addr=nas.example, device: ':/v'}}}";
+    for (mode, expected) in [("rw", "Recreate"), ("ro", "RollingUpdate")] {
+        let text = format!("services:\n  a: {{image: i, volumes: ['v:/x:{mode}']}}\n{volumes}\n");
+        let result = translate(&load_text(&text, Path::new("/shop")).unwrap(), &facts());
+        assert_eq!(field(&result, "Deployment/a", "/spec/strategy/type"), expected);
+    }
 }
 
 #[test]

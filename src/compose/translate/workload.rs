@@ -108,6 +108,11 @@ fn server_spec(draft: &ServiceDraft<'_>, kind: &str) -> Value {
         return spec;
     }
     let order = update.get("order").text();
+    if draft.is_exclusive && order.as_deref() == Some("start-first") {
+        update.get("order").warn(
+            "unlike in Docker Compose, old and new pods use the same volumes at once, and a host port can block the update",
+        );
+    }
     let strategy = if order.map_or(draft.is_exclusive, |order| order == "stop-first") {
         // A rolling update does not wait for a terminating pod.
         json!({ "type": "Recreate" })
