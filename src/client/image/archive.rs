@@ -156,7 +156,8 @@ fn name_in_index(descriptor: &Value) -> Option<String> {
 
 fn image(archive: &TarIndex, names: Vec<String>, config_path: &str, paths: &[String]) -> io::Result<ArchivedImage> {
     let (config, parsed) = document(archive, config_path)?;
-    let diff_ids = parsed.get("rootfs").map(|rootfs| items(rootfs, "diff_ids")).unwrap_or_default();
+    let not_an_image = || io::Error::other(format!("{config_path} has no rootfs, so this is not a container image"));
+    let diff_ids = items(parsed.get("rootfs").ok_or_else(not_an_image)?, "diff_ids");
     if diff_ids.len() != paths.len() {
         let (expected, found) = (diff_ids.len(), paths.len());
         return Err(io::Error::other(format!("{config_path} names {expected} layers, but the manifest has {found}")));

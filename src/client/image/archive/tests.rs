@@ -93,3 +93,11 @@ fn an_oci_index_gives_its_complete_platforms_and_is_verified() {
     archive[position] = b'x';
     assert!(read(&archive).unwrap_err().to_string().contains("does not match the digest"));
 }
+
+#[test]
+fn an_artifact_without_a_root_filesystem_is_refused() {
+    let mut builder = Builder::new(Vec::new());
+    add(&mut builder, "manifest.json", br#"[{"Config": "c.json"}]"#);
+    add(&mut builder, "c.json", b"{}");
+    assert!(read(&builder.into_inner().unwrap()).unwrap_err().to_string().contains("not a container image"));
+}
