@@ -57,11 +57,11 @@ pub fn last_copies(store: &Store, node: &str, is_live: &dyn Fn(&str) -> bool) ->
 
 impl Collector for ImageCopyMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let Some(report) = evaluate(&self.store, &self.mesh) else { return Ok(()) };
+        let report = evaluate(&self.store, &self.mesh).unwrap_or_default();
         let help = "Pushed images that are on too few reachable nodes";
         let total = encoder.encode_descriptor("shoal_pushed_images_lacking_copies", help, None, MetricType::Gauge)?;
         ConstGauge::new(report.lacking as i64).encode(total)?;
-        let help = "Reachable copies of each pushed image that lacks copies";
+        let help = "Reachable copies of up to 100 pushed images that lack copies, by the label image";
         let mut family = encoder.encode_descriptor("shoal_pushed_image_copies", help, None, MetricType::Gauge)?;
         for (image, copies) in &report.copies {
             ConstGauge::new(*copies as i64).encode(family.encode_family(&[("image", image.as_str())])?)?;
