@@ -47,6 +47,19 @@ impl Controller for StartOrder {
         all.filter(|one| select::annotation(one, AFTER).is_some()).map(|one| one.key.clone()).collect()
     }
 
+    /// No workload's status shows that an unready pod runs. Each namespace is searched once for all its changed pods.
+    fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
+        let (mut searched, mut keys) = (BTreeSet::new(), Vec::new());
+        for pod in changed.iter().filter(|object| object.key.is(id::PODS) && owner::controller(object).is_some()) {
+            if searched.insert(&pod.key.namespace) {
+                let all = KINDS.iter().flat_map(|(kind, _)| snapshot.list(*kind, Some(&pod.key.namespace)));
+                let waiting = all.filter(|one| select::annotation(one, AFTER).is_some_and(|all| all.contains(STARTED)));
+                keys.extend(waiting.map(|one| one.key.clone()));
+            }
+        }
+        keys
+    }
+
     fn reconcile(
         &self,
         key: &ObjectKey,
@@ -91,10 +104,6 @@ fn judge(object: &Object, snapshot: &Snapshot, now: Timestamp, plan: &mut Plan) 
             Some(other) if waiting.contains(&other.key) => circular.push(name),
             Some(_) => pending.push(name),
         }
-    }
-    if pending.iter().any(|name| name.ends_with(STARTED)) {
-        // No workload's status shows that an unready pod runs, and polling costs less than reacting to every pod.
-        plan.waits((now.since(workload::created(object)) / 8).clamp(Duration::from_secs(1), Duration::from_secs(30)));
     }
     if !pending.is_empty() {
         (true, "DependencyNotAvailable", format!("Waiting for {}", pending.join(", ")))

@@ -94,8 +94,7 @@ fn start_order_with_started_waits_for_a_running_pod_only() {
     cluster.after(5);
     assert_eq!(cluster.condition(&web, "WaitingForDependencies"), "True/DependencyNotAvailable");
     let pod = cluster.live().remove(0);
-    cluster.set_ready(&pod, false);
-    // The controller polls for this change, at first every second.
-    cluster.after(1);
+    cluster.patch(&pod, json!({ "status": { "phase": "Running" } }));
+    cluster.after(5);
     assert_eq!(cluster.condition(&web, "WaitingForDependencies"), "False/DependenciesAvailable");
 }
