@@ -8,6 +8,7 @@ pub mod policies;
 pub mod ranges;
 pub mod routes;
 pub mod services;
+pub mod wireguard;
 
 /// Transport protocol of a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
