@@ -1,5 +1,7 @@
 //! `shoal doctor`: what a node needs of its machine, one line each, and what to do where that is not there. A start looks at the same.
 
+mod encryption;
+mod finding;
 mod network;
 
 use std::fs;
@@ -9,6 +11,7 @@ use std::process::ExitCode;
 use nix::libc;
 use serde_json::json;
 
+pub use self::finding::Finding;
 use super::arguments::DoctorFlags;
 use super::failure::{FAILED, Failure};
 use super::lock::NodeLock;
@@ -27,21 +30,6 @@ const OPEN_FILES: u64 = 65_536;
 const WATCHERS: u64 = 512;
 /// Whether the kernel forwards packets; a node turns it on.
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
-
-/// What a look at one thing has found.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finding {
-    /// It is as it should be.
-    Good(String),
-    /// A node runs, but not everything on it: why, and what to do.
-    Limited(String),
-    /// No node can run here: why, and what to do.
-    Missing(String),
-    /// A network check failed: the cause and the fix.
-    Failed(String),
-    /// The check could not run, for this reason.
-    Skipped(String),
-}
 
 /// A thing that is looked at.
 type Look = (&'static str, fn(&NodeSettings) -> Finding);

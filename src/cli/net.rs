@@ -87,6 +87,10 @@ pub async fn trace_lines(session: &Session, request: &TraceRequest) -> Result<Ve
     let Ok(mut snapshot) = snapshot::read_if_allowed(session, SOURCES).await? else {
         return ServerPlanners.trace(session, request).await;
     };
+    // Only the server can ask a node for its WireGuard paths.
+    if snapshot.nodes().all().any(|(_, node)| node.tunnel.is_some()) {
+        return ServerPlanners.trace(session, request).await;
+    }
     // A user who may not read the DNS ConfigMap still gets a trace, without its entries.
     let path = format!("/api/v1/namespaces/{}/configmaps/{}", dns_config::NAMESPACE, dns_config::NAME);
     if let Ok(Some(body)) = session.find(&path).await {

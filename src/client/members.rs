@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::get::table::ObjectTable;
 use crate::system;
 use shoal_model::Timestamp;
-use shoal_model::age::age;
+use shoal_model::age::{age, human_duration};
 
 /// Where members are told.
 pub const PATH: &str = "/shoal/v1/members";
@@ -33,12 +33,18 @@ const COLUMNS: [&str; 11] = [
     "generation",
 ];
 const NARROW: usize = 8;
+/// The columns that follow the commit if pod traffic is encrypted.
+const PATH_COLUMNS: [&str; 3] = ["path", "handshake", "mtu"];
 
 /// Runs the command.
 pub fn run(flags: &MembersFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
         let mut members = session.get(PATH, JSON).await?;
+        if flags.paths {
+            let node = flags.node.clone().unwrap_or_else(|| text(&members, "/me"));
+            return print_paths(&session, &node, flags).await;
+        }
         split_commits(&mut members);
         // Scripts match the released name of the role.
         if flags.output.as_deref() != Some("json") && std::io::stdout().is_terminal() {
@@ -50,6 +56,47 @@ pub fn run(flags: &MembersFlags) -> Result<ExitCode, Failure> {
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+async fn print_paths(session: &Session, node: &str, flags: &MembersFlags) -> Result<ExitCode, Failure> {
+    let report = session.find(&format!("{PATH}/{}/tunnels", client::escape(node))).await?.ok_or_else(|| {
+        Failure::new(format!("there is no node {node:?}, or the server runs a release without network.encryption"))
+    })?;
+    if flags.output.as_deref() == Some("json") {
+        std::println!("{report:#}");
+        return Ok(ExitCode::SUCCESS);
+    }
+    let problem = text(&report, "/problem");
+    if !problem.is_empty() {
+        eprintln!("warning: {problem}");
+    }
+    if text(&report, "/stage") == "off" {
+        eprintln!("node {node} does not encrypt pod traffic; see the setting network.encryption");
+    } else {
+        print!("{}", paths_table(&report, system::now()).render(flags.no_headers));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn paths_table(report: &Value, now: Timestamp) -> ObjectTable {
+    let row = |peer: &Value| {
+        let [path, handshake, mtu] = path_cells(peer, now);
+        let field = |key: &str| peer.get(key).and_then(Value::as_str).unwrap_or("-").to_owned();
+        vec![field("node"), path, handshake, mtu, field("endpoint"), field("problem")]
+    };
+    let columns = ["name", "path", "handshake", "mtu", "endpoint", "problem"];
+    ObjectTable::plain(&columns, items(report, "peers").iter().map(row).collect())
+}
+
+fn path_cells(tunnel: &Value, now: Timestamp) -> [String; 3] {
+    let path = tunnel.get("path").and_then(Value::as_str).map(|path| match path {
+        "relayed" => format!("relayed:{}", text(tunnel, "/relay")),
+        _ => path.to_owned(),
+    });
+    let number = |key: &str| tunnel.get(key).and_then(Value::as_u64);
+    let now = now.since(Timestamp(0)).as_secs();
+    let handshake = number("lastHandshake").map(|time| human_duration(now.saturating_sub(time) as i64));
+    [path, handshake, number("mtu").map(|mtu| mtu.to_string())].map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }
 
 /// A server of release 0.1.0 has no `commit` field, and returns the commit of a newer member as part of its version.
@@ -74,14 +121,21 @@ fn rename_learners(members: &mut Value) {
 
 fn table(members: &Value, wide: bool, now: Timestamp) -> ObjectTable {
     let shown = if wide { COLUMNS.len() } else { NARROW };
+    let has_paths = items(members, "items").iter().any(|member| member.get("tunnel").is_some());
     let rows = items(members, "items").iter().map(|member| {
         let mut cells = cells(member, wide, now);
         cells.truncate(shown);
         let commit = text(member, "/commit");
         cells.push(if commit.is_empty() { "-".to_owned() } else { commit });
+        if has_paths {
+            cells.extend(path_cells(member.get("tunnel").unwrap_or(&Value::Null), now));
+        }
         cells
     });
-    let columns: Vec<&str> = COLUMNS.into_iter().take(shown).chain(["commit"]).collect();
+    let mut columns: Vec<&str> = COLUMNS.into_iter().take(shown).chain(["commit"]).collect();
+    if has_paths {
+        columns.extend(PATH_COLUMNS);
+    }
     ObjectTable::plain(&columns, rows.collect())
 }
 
@@ -152,6 +206,18 @@ node-b   suspect   2             1.25ms       0.1.0     learner   -             
         assert!(wide.contains("10.0.0.1:6443,192.0.2.1:6443   90s         -    10.244.0.0/24   3"), "{wide}");
         rename_learners(&mut members);
         assert_eq!(table(&members, false, now).render(false), narrow.replace("learner", "standby"));
+    }
+
+    #[test]
+    fn encrypted_paths_follow_the_released_columns() {
+        let now = Timestamp(100_000_000);
+        let words = |table: ObjectTable| table.render(false).split_whitespace().collect::<Vec<_>>().join(" ");
+        let tunnel = json!({ "node": "b", "path": "relayed", "relay": "c", "lastHandshake": 88, "mtu": 1420 });
+        let members = json!({ "items": [{ "name": "a" }, { "name": "b", "tunnel": tunnel }] });
+        let all = words(table(&members, false, now));
+        assert!(all.contains("COMMIT PATH HANDSHAKE MTU a") && all.ends_with("- relayed:c 12s 1420"), "{all}");
+        let paths = words(paths_table(&json!({ "peers": [tunnel] }), now));
+        assert_eq!(paths, "NAME PATH HANDSHAKE MTU ENDPOINT PROBLEM b relayed:c 12s 1420 - -");
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod policies;
 pub mod proxy_settings;
 pub mod services;
 pub mod trace;
+pub mod tunnels;
 pub mod upstreams;
 
-pub use shoal_node::net::{Protocol, dns_service, ranges, routes};
+pub use shoal_node::net::{Protocol, dns_service, ranges, routes, wireguard};

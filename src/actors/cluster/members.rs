@@ -15,6 +15,7 @@ use super::authority_client::{AuthorityClient, AuthorityRequest, AuthorityRespon
 use super::cluster_config::{ClusterConfig, Entries, TOKEN_TYPE};
 use super::quorum::Quorum;
 use super::recovery::Recovery;
+use crate::network::tunnel_reports;
 use shoal_api::handlers::cluster_admin::access::AccessAdmin;
 use shoal_api::handlers::cluster_admin::changes::PeerChangeLogs;
 use shoal_api::handlers::cluster_admin::{self, ClusterAdmin, PodScope};
@@ -30,6 +31,7 @@ use shoal_plan::cluster::placement;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
+use shoal_plan::net::tunnels::TunnelReport;
 use shoal_view::ObjectCache;
 use shoal_world::World;
 
@@ -133,7 +135,18 @@ impl ClusterAdmin for Members {
         for (node, member) in &mut view.members {
             member.round_trip = self.mesh.links().round_trip(node);
         }
-        Ok(cluster_admin::members(&view))
+        let mut members = cluster_admin::members(&view);
+        if let Some(report) = tunnel_reports::own(&self.mesh).await {
+            tunnel_reports::add_to_members(&mut members, &report);
+        }
+        Ok(members)
+    }
+
+    async fn tunnels(&self, name: &str) -> Result<TunnelReport, Status> {
+        if *self.mesh.me().0 != *name && self.cache.snapshot().nodes().get(name).is_none() {
+            return Err(Status::not_found("", "members", name));
+        }
+        tunnel_reports::fetch(&self.mesh, name).await
     }
 
     async fn quorum(&self) -> Result<Value, Status> {

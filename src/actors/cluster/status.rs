@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::link_survey::only_links;
 use super::members::Members;
 use super::{admission_status, backups, host_addresses, manifests, volume_coverage};
+use crate::network::tunnel_reports;
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
 use shoal_kube::resource::id;
@@ -42,6 +43,16 @@ impl Members {
 
     /// Probes the quorum and reports the state of the cluster as this node sees it.
     pub(super) async fn status_report(&self, scope: PodScope) -> StatusReport {
+        let snapshot = self.cache.snapshot();
+        let is_encrypted = self.settings.current().network.wireguard.is_enabled;
+        let network = tunnel_reports::warnings(&self.mesh, snapshot.nodes(), is_encrypted);
+        let (report, network) = tokio::join!(self.health_report(scope), network);
+        let tunnels = if scope == PodScope::ThisNode { tunnel_reports::own(&self.mesh).await } else { None };
+        StatusReport { network, tunnels, ..report }
+    }
+
+    /// The report without the state of encryption.
+    async fn health_report(&self, scope: PodScope) -> StatusReport {
         let store = &self.quorum.store;
         let barrier = async { matches!(timeout(LOST_AFTER, store.barrier()).await, Ok(Ok(_))) };
         let admission = admission_status::collect(&self.mesh, self.quorum.voters().collect());

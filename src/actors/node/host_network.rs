@@ -15,6 +15,8 @@ use shoal_model::{Cidr, IpRanges, SharedSort as _};
 use shoal_plan::Snapshot;
 use shoal_plan::net::policies::addresses_of;
 use shoal_plan::net::ranges::HostRange;
+use shoal_plan::net::tunnels::stage_of;
+use shoal_plan::net::wireguard::TunnelStage;
 use shoal_runtime::Error;
 use shoal_runtime::network::host_ranges;
 use shoal_runtime::network::path_test::{PathCheck, PathTarget, PathTest};
@@ -59,10 +61,12 @@ impl Node {
             name: format!("kubernetes.default.svc.{}", remembered.cluster.cluster_domain),
         });
         let api = services.primary().nth(1).map(|address| PathTarget::Api(SocketAddr::new(address, 443)));
+        let stage = self.cache.snapshot().nodes().get(&settings.name).map(|node| stage_of(node));
+        let is_encrypted = stage >= Some(TunnelStage::Prefer);
         let test = PathTest {
             targets: dns.into_iter().chain(api).chain(other_nodes(&self.cache.snapshot(), &settings.name)).collect(),
             table: settings.network.nft_table.clone(),
-            vxlan_port: settings.network.vxlan_port,
+            tunnel_port: if is_encrypted { settings.network.wireguard.port } else { settings.network.vxlan_port },
         };
         // In a task of its own, so that the namespace is detached even if the caller stops waiting.
         let network = self.agent.network.clone();

@@ -23,6 +23,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use http::Response;
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
 
 pub use self::access::ADMIN_TTL;
 use self::access::{AccessRoute, AdminRequest, check_revocable_name, check_user_name};
@@ -47,6 +48,7 @@ pub use shoal_model::well_known::MAX_TOKEN_TTL;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
+use shoal_plan::net::tunnels::TunnelReport;
 use shoal_registry::Registry;
 use shoal_registry::authz::{Authorizer, is_administrator};
 
@@ -129,6 +131,11 @@ pub trait ClusterAdmin: Send + Sync + 'static {
     /// The state that only the member `name` knows: `{"tasks", "replicas"}`, as in its own status response.
     async fn member_report(&self, name: &str) -> Result<Value, Status>;
 
+    /// The WireGuard paths of the member `name`. 404 if there is no such member, 503 if it does not respond.
+    async fn tunnels(&self, _name: &str) -> Result<TunnelReport, Status> {
+        Err(Status::no_such_path())
+    }
+
     /// The change logs of the other replicas. `None` if this node cannot query them.
     fn peer_change_logs(&self) -> Option<&dyn changes::PeerChangeLogs> {
         None
@@ -171,6 +178,7 @@ enum Ask {
     Quorum,
     Status,
     MemberReport(String),
+    Tunnels(String),
     Drain(String),
     Recovery,
     Recover,
@@ -213,10 +221,16 @@ impl AdminHandler<'_> {
             return Box::pin(undo::serve(self.registry, &**self.authorizer, action, incoming)).await;
         }
         if let Some(question) = path.strip_prefix(explain::PREFIX) {
-            let planner = self.cluster.and_then(|cluster| cluster.planner());
-            let domain = self.cluster.and_then(|cluster| cluster.dns_domain());
-            let Self { registry, authorizer, previews, .. } = self;
-            return explain::serve(registry, authorizer, previews, planner, domain, question, incoming).await;
+            let Self { registry, authorizer, previews, cluster, .. } = self;
+            return explain::serve(
+                registry,
+                authorizer,
+                previews,
+                explain_sources(cluster.cloned()),
+                question,
+                incoming,
+            )
+            .await;
         }
         // A role may let others pass the authorizer, but nothing here is theirs to do.
         if !is_administrator(&incoming.caller.identity) {
@@ -262,10 +276,19 @@ impl AdminHandler<'_> {
     }
 }
 
+fn explain_sources(cluster: Option<Arc<dyn ClusterAdmin>>) -> explain::ExplainSources {
+    explain::ExplainSources {
+        planner: cluster.as_ref().and_then(|cluster| cluster.planner()),
+        dns_domain: cluster.as_ref().and_then(|cluster| cluster.dns_domain()),
+        tunnels: Box::new(move |node: &str| Handle::current().block_on(cluster.as_ref()?.tunnels(node)).ok()),
+    }
+}
+
 async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result<Value, Status> {
     match ask {
         Ask::Members => cluster.members().await,
         Ask::MemberReport(name) => cluster.member_report(&name).await,
+        Ask::Tunnels(name) => Ok(json!(cluster.tunnels(&name).await?)),
         Ask::Quorum => cluster.quorum().await,
         Ask::Status => Ok(json!(cluster.status(PodScope::Cluster).await?)),
         Ask::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
@@ -343,6 +366,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
     match (method, rest) {
         ("GET" | "HEAD", ["members"]) => Ok(Ask::Members),
         ("GET" | "HEAD", ["members", node, "report"]) => Ok(Ask::MemberReport(name(node)?)),
+        ("GET" | "HEAD", ["members", node, "tunnels"]) => Ok(Ask::Tunnels(name(node)?)),
         ("GET" | "HEAD", ["quorum"]) => Ok(Ask::Quorum),
         ("GET" | "HEAD", ["status"]) => Ok(Ask::Status),
         ("POST", ["members", node, "drain"]) => Ok(Ask::Drain(name(node)?)),
@@ -358,7 +382,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         (
             _,
             ["members" | "tokens" | "quorum" | "status" | "recover" | "backup" | "restore"]
-            | ["members", _, "leave" | "drain" | "report"]
+            | ["members", _, "leave" | "drain" | "report" | "tunnels"]
             | ["actors", _, "move"]
             | ["tokens", _]
             | ["authority" | "users"]

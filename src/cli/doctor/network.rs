@@ -3,14 +3,17 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::Finding;
+use super::encryption;
+use super::finding::Finding;
 use crate::client;
 use crate::control::{self, LocalRequest};
 use crate::failure::Failure;
 use crate::ranges::{self, RangeDecision};
 use crate::settings::Sources;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
+use shoal_plan::net::wireguard::TunnelStage;
 use shoal_runtime::network::path_test::{PathCheck, PathOutcome, PathTarget};
+use shoal_world::clock::{Clock as _, SystemClock};
 
 /// The oldest `nft` that Shoal's rules are tested with.
 const MIN_NFT: [u32; 3] = [1, 0, 6];
@@ -36,16 +39,33 @@ pub fn nft_version() -> Finding {
 
 /// The results of the pod network test if a node is running; otherwise the firewall chains that drop by default.
 pub fn pod_network(settings: &NodeSettings, is_running: bool) -> Vec<(&'static str, Finding)> {
-    let skipped = |reason: &str| (POD_NETWORK, Finding::Skipped(reason.to_owned()));
     if settings.runtime == RuntimeKind::Hollow {
         return vec![skipped("the hollow runtime has no pod network")];
     }
     if !is_running {
         let reason = "no node is running; start it and run `shoal doctor` again";
-        return firewall(settings).into_iter().chain([skipped(reason)]).collect();
+        let wireguard = encryption::readiness(settings, settings.network.wireguard.is_enabled);
+        return [wireguard].into_iter().chain(firewall(settings)).chain([skipped(reason)]).collect();
     }
+    // The cluster's setting can differ from this host's file, so only the node knows whether it encrypts.
+    let status = encryption::request_status(settings).unwrap_or_default();
+    let mut lines =
+        encryption::paths(&status, SystemClock.now()).unwrap_or_else(|| vec![encryption::readiness(settings, false)]);
+    let port = status.tunnels.filter(|report| report.stage >= TunnelStage::Prefer).map(|report| report.port);
+    lines.extend(test_lines(settings, port));
+    lines
+}
+
+fn skipped(reason: &str) -> (&'static str, Finding) {
+    (POD_NETWORK, Finding::Skipped(reason.to_owned()))
+}
+
+/// `wireguard_port` is `None` if the node sends plain text.
+fn test_lines(settings: &NodeSettings, wireguard_port: Option<u16>) -> Vec<(&'static str, Finding)> {
     match request_test(settings) {
-        Ok(Some(checks)) => checks.iter().map(|check| line(check, settings)).chain(mtu(&checks)).collect(),
+        Ok(Some(checks)) => {
+            checks.iter().map(|check| line(check, settings, wireguard_port)).chain(mtu(&checks)).collect()
+        }
         Ok(None) => vec![skipped("the node runs an older release; restart it with this binary")],
         // A node that is still starting has no socket yet, and only root may connect to it.
         Err(failure) if failure.message().starts_with("cannot reach the node") => vec![skipped(failure.message())],
@@ -58,14 +78,22 @@ pub fn pod_network(settings: &NodeSettings, is_running: bool) -> Vec<(&'static s
 /// A reminder of the ports that the administrator must open; `None` if no chain has a drop policy.
 fn firewall(settings: &NodeSettings) -> Option<(&'static str, Finding)> {
     let chains = dropping_chains(&nft(&["list", "chains"]));
-    let (api, vxlan) = (settings.listen.port(), settings.network.vxlan_port);
+    let api = settings.listen.port();
+    let wireguard = &settings.network.wireguard;
+    let tunnel = if wireguard.is_enabled { wireguard.port } else { settings.network.vxlan_port };
+    // A joining node learns the setting from the cluster.
+    let otherwise = if wireguard.is_enabled {
+        String::new()
+    } else {
+        format!("; a cluster with network.encryption needs UDP port {}", wireguard.port)
+    };
     let scrapers = match settings.agent.kubelet_port {
         0 => String::new(),
         port => format!("; Prometheus and metrics-server need TCP port {port}"),
     };
     let text = format!(
-        "drop policy in {}: other nodes need UDP and TCP port {api} and UDP port {vxlan}, and pods need input and \
-         forwarding on {}{scrapers}",
+        "drop policy in {}: other nodes need UDP and TCP port {api} and UDP port {tunnel}, and pods need input and \
+         forwarding on {}{scrapers}{otherwise}",
         chains.join(", "),
         settings.network.bridge
     );
@@ -80,8 +108,12 @@ fn request_test(settings: &NodeSettings) -> Result<Option<Vec<PathCheck>>, Failu
     })
 }
 
-fn line(check: &PathCheck, settings: &NodeSettings) -> (&'static str, Finding) {
-    let (bridge, vxlan) = (&settings.network.bridge, settings.network.vxlan_port);
+fn line(check: &PathCheck, settings: &NodeSettings, wireguard_port: Option<u16>) -> (&'static str, Finding) {
+    let bridge = &settings.network.bridge;
+    let tunnel = match wireguard_port {
+        Some(port) => format!("{port} (WireGuard)"),
+        None => format!("{} (VXLAN)", settings.network.vxlan_port),
+    };
     let (name, destination, cure) = match &check.target {
         PathTarget::Dns { server, .. } => {
             ("pod to DNS", server.to_string(), format!("allow UDP and TCP port 53 from {bridge} to this host"))
@@ -92,7 +124,7 @@ fn line(check: &PathCheck, settings: &NodeSettings) -> (&'static str, Finding) {
         }
         PathTarget::Node { name, bridge: remote, pods } => {
             let destination = if pods.is_empty() { format!("bridge {remote} of") } else { "pods of".to_owned() };
-            let cure = format!("allow forwarding from and to {bridge}, and UDP port {vxlan} (VXLAN) between the nodes");
+            let cure = format!("allow forwarding from and to {bridge}, and UDP port {tunnel} between the nodes");
             ("pod to node", format!("{destination} node {name}"), cure)
         }
     };

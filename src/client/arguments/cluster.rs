@@ -9,7 +9,9 @@ use super::{ClientFlags, JsonOutputFlag, duration};
 
 /// Flags of `shoal members`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  shoal members\n  shoal members -o wide\n  shoal members -o json")]
+#[command(
+    after_help = "Examples:\n  shoal members\n  shoal members -o wide\n  shoal members -o json\n  shoal members --paths --node home"
+)]
 pub struct MembersFlags {
     /// How to reach the API
     #[command(flatten)]
@@ -20,6 +22,12 @@ pub struct MembersFlags {
     /// Do not print the header
     #[arg(long)]
     pub no_headers: bool,
+    /// List one node's WireGuard paths to the other nodes
+    #[arg(long)]
+    pub paths: bool,
+    /// The node whose paths to list [default: the node that responds]
+    #[arg(long, value_name = "NAME", requires = "paths")]
+    pub node: Option<String>,
 }
 
 /// Flags of `shoal token`.

@@ -103,6 +103,12 @@ pub struct StatusReport {
     /// The nodes that are the only link between two replicas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only_links: Vec<super::quorum::links::OnlyLink>,
+    /// Warnings about the encryption of pod traffic, which do not affect the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub network: Vec<String>,
+    /// The WireGuard paths of the responding node. Only through the local socket, and `None` if encryption is off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tunnels: Option<crate::net::tunnels::TunnelReport>,
     /// The supervised tasks of the responding node.
     pub tasks: Vec<TaskSummary>,
 }

@@ -15,13 +15,15 @@ use self::path::{MAX_ENDPOINTS, PacketPath, TracedClient, TracedHop, declared_po
 use super::names::zone_of;
 use super::policies::proxy;
 use super::policies::reach::{self, DNS_PORT, NamespacePolicies};
+use super::tunnels::{TunnelPath, TunnelReport};
+use super::wireguard::TunnelStage;
 use super::{Protocol, dns_service};
 use crate::Snapshot;
 use crate::pod::etc;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::ObjectKey;
 pub use shoal_model::explain::missing_pod_line;
+use shoal_model::{ObjectKey, Timestamp};
 
 /// What is sent.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +36,16 @@ pub struct TracedPacket<'a> {
     pub protocol: Protocol,
 }
 
+/// The result of a trace.
+#[derive(Debug, Default)]
+pub struct PacketTrace {
+    pub lines: Vec<String>,
+    /// The client's node.
+    pub node: String,
+    /// The other nodes that it sends the packet to. Empty if encryption is off.
+    pub peers: Vec<String>,
+}
+
 /// Collects the lines of one trace.
 struct TraceWriter<'a> {
     client: &'a TracedClient<'a>,
@@ -41,11 +53,12 @@ struct TraceWriter<'a> {
     lines: Vec<String>,
     /// Notes and warnings, which follow the steps.
     remarks: Vec<String>,
+    peers: Vec<String>,
 }
 
 /// Follows a packet; a line a step.
 pub fn trace(snapshot: &Snapshot, domain: &str, pod: &ObjectKey, packet: TracedPacket<'_>) -> Vec<String> {
-    trace_visible(snapshot, domain, pod, packet, &|_| true)
+    trace_visible(snapshot, domain, pod, packet, &|_| true).lines
 }
 
 /// Like [`trace`], without the names and endpoints of pods and Services for which `is_visible` returns false.
@@ -55,8 +68,10 @@ pub fn trace_visible(
     pod: &ObjectKey,
     packet: TracedPacket<'_>,
     is_visible: &dyn Fn(&ObjectKey) -> bool,
-) -> Vec<String> {
-    let Some(client) = TracedClient::find(snapshot, pod) else { return vec![missing_pod_line(&pod.name)] };
+) -> PacketTrace {
+    let Some(client) = TracedClient::find(snapshot, pod) else {
+        return PacketTrace { lines: vec![missing_pod_line(&pod.name)], ..PacketTrace::default() };
+    };
     let node = client.node;
     let own: Vec<String> = client.addresses.iter().map(ToString::to_string).collect();
     let own = if own.is_empty() { "no address".to_owned() } else { own.join(" ") };
@@ -64,7 +79,7 @@ pub fn trace_visible(
         None => format!("the built-in proxy connects from node {node} with the label {}={}", proxy::LABEL, proxy::NAME),
         Some(_) => format!("pod {} has {own} on node {node}", pod.name),
     }];
-    let mut writer = TraceWriter { client: &client, is_visible, lines, remarks: Vec::new() };
+    let mut writer = TraceWriter { client: &client, is_visible, lines, remarks: Vec::new(), peers: Vec::new() };
     let addresses = writer.resolve(domain, packet.to);
     let (mut checked, mut total) = (0, 0);
     for address in addresses {
@@ -83,7 +98,30 @@ pub fn trace_visible(
     if total > checked {
         writer.remark(format!("warning: only the first {checked} endpoints were checked"));
     }
-    [writer.lines, writer.remarks].concat()
+    PacketTrace { lines: [writer.lines, writer.remarks].concat(), node: node.to_owned(), peers: writer.peers }
+}
+
+impl PacketTrace {
+    /// Adds a line for the path to each peer. `report` is `None` if the client's node did not respond.
+    pub fn add_paths(&mut self, report: Option<TunnelReport>, now: Timestamp, may_read_nodes: bool) {
+        let Some(mut report) = report else {
+            self.lines.push(format!("note: node {} did not report its WireGuard paths", self.node));
+            return;
+        };
+        report.peers.retain(|peer| self.peers.contains(&peer.node));
+        if !may_read_nodes {
+            report.problem = Some("an administrator can find the cause with `shoal status`".to_owned());
+            for peer in &mut report.peers {
+                peer.relay = None;
+                peer.problem = None;
+            }
+        }
+        for peer in &report.peers {
+            let level = if peer.path == TunnelPath::Down { "warning" } else { "note" };
+            let path = report.describe(peer, now);
+            self.lines.push(format!("{level}: node {} to node {}: {path}", self.node, peer.node));
+        }
+    }
 }
 
 impl TraceWriter<'_> {
@@ -156,6 +194,9 @@ impl TraceWriter<'_> {
                 self.lines.push(line);
             }
             self.explain_drop(hop);
+            if !is_hidden && self.client.stage != TunnelStage::Off {
+                self.add_peer(hop);
+            }
             if hop.depends_on_route {
                 self.remark(
                     "warning: the ingress verdict assumes a direct route; VXLAN changes the source address".to_owned(),
@@ -164,6 +205,15 @@ impl TraceWriter<'_> {
             if let Some(pod) = hop.receiver.filter(|pod| !is_hidden && (self.is_visible)(&pod.key)) {
                 self.check_port(pod, hop.target.1, protocol, owner.is_some());
             }
+        }
+    }
+
+    /// Records the next node of a hop, if the user can learn its name from the pod or from the Node.
+    fn add_peer(&mut self, hop: &TracedHop<'_>) {
+        let Some(node) = hop.next_node.as_deref().filter(|node| *node != self.client.node) else { return };
+        let is_known = hop.receiver.is_some_and(|pod| pod.pod_node() == Some(node) && (self.is_visible)(&pod.key));
+        if is_known || (self.is_visible)(&ObjectKey::new(id::NODES, "", node)) {
+            self.peers.push(node.to_owned());
         }
     }
 

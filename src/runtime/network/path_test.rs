@@ -31,8 +31,8 @@ pub struct PathTest {
     pub targets: Vec<PathTarget>,
     /// The node's nftables table, which holds the trace rules while a failed check is repeated.
     pub table: String,
-    /// The UDP port of VXLAN.
-    pub vxlan_port: u16,
+    /// The UDP port of VXLAN, or of WireGuard if pod traffic is encrypted.
+    pub tunnel_port: u16,
 }
 
 /// One destination.

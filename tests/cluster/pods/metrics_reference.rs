@@ -62,6 +62,13 @@ fn families(text: &str) -> BTreeMap<String, Family> {
     merged
         .entry("shoal_objects_without_effect".into())
         .and_modify(|family| _ = family.labels.insert("resource".into()));
+    // These have samples only in an encrypted cluster of several nodes.
+    for (name, family) in merged.iter_mut().filter(|(name, _)| name.starts_with("shoal_wireguard_peer_")) {
+        family.labels.insert("peer".into());
+        if name.ends_with("_info") {
+            family.labels.extend(["path", "relay"].map(str::to_owned));
+        }
+    }
     add_cadvisor_labels(&mut merged);
     merged
 }

@@ -32,6 +32,7 @@ use shoal_plan::Snapshot;
 use shoal_plan::explain::{ForecastRequest, Planner};
 use shoal_plan::net::Protocol;
 use shoal_plan::net::trace::{TracedPacket, trace_visible};
+use shoal_plan::net::tunnels::TunnelReport;
 use shoal_registry::Registry;
 use shoal_registry::admission::AuthorizationWebhook;
 use shoal_registry::authz::{ALL_FIELDS, Authorizer, Decision, Named, RequestAttributes};
@@ -65,20 +66,30 @@ pub(super) struct Explainer {
     abandoned: CancellationToken,
 }
 
+/// The state that is not in the store. It is absent until the node has joined a cluster.
+pub(super) struct ExplainSources {
+    pub planner: Option<Arc<dyn Planner>>,
+    pub dns_domain: Option<String>,
+    pub tunnels: Box<FetchTunnels>,
+}
+
+/// Requests the WireGuard paths of a node, and blocks until it responds or times out.
+pub(super) type FetchTunnels = dyn Fn(&str) -> Option<TunnelReport> + Send;
+
 type Job = Box<dyn FnOnce(&Explainer) -> Result<Value, Status> + Send>;
 
 pub(super) async fn serve(
     registry: &Registry,
     authorizer: &Arc<dyn Authorizer>,
     turns: &PreviewTurns,
-    planner: Option<Arc<dyn Planner>>,
-    dns_domain: Option<String>,
+    sources: ExplainSources,
     question: &str,
     incoming: Incoming,
 ) -> Result<Response<Body>, Status> {
     if incoming.method != Method::POST {
         return Err(Status::new(Reason::MethodNotAllowed, "this path only accepts POST"));
     }
+    let ExplainSources { planner, dns_domain, tunnels } = sources;
     let explainer = Explainer::new(registry, authorizer, &incoming.caller.identity, planner);
     let job: Job = match question {
         "why" => {
@@ -94,7 +105,7 @@ pub(super) async fn serve(
             }
             let pod = ObjectKey::new(id::PODS, &request.namespace, &request.pod);
             explainer.authorize("get", &pod).await?;
-            Box::new(move |explainer| explainer.trace(&pod, &request))
+            Box::new(move |explainer| explainer.trace(&pod, &request, &*tunnels))
         }
         "plan" => {
             let request: PlanRequest = read(incoming.body).await?;
@@ -220,14 +231,19 @@ impl Explainer {
         Ok(json!(report))
     }
 
-    fn trace(&self, pod: &ObjectKey, request: &TraceRequest) -> Result<Value, Status> {
+    fn trace(&self, pod: &ObjectKey, request: &TraceRequest, tunnels: &FetchTunnels) -> Result<Value, Status> {
         let protocol = Protocol::parse(&request.protocol);
         let protocol = protocol.ok_or_else(|| Status::bad_request("protocol must be TCP, UDP or SCTP"))?;
         let snapshot = self.snapshot(TRACE_SOURCES.into_iter().chain([id::CONFIG_MAPS]))?;
         let packet = TracedPacket { to: &request.to, port: request.port, protocol };
         let deadline = OnceCell::new();
         let is_visible = |key: &ObjectKey| self.is_allowed("get", key, "", &deadline);
-        Ok(json!({ "lines": trace_visible(&snapshot, &request.domain, pod, packet, &is_visible) }))
+        let mut trace = trace_visible(&snapshot, &request.domain, pod, packet, &is_visible);
+        if !trace.peers.is_empty() {
+            let report = tunnels(&trace.node);
+            trace.add_paths(report, self.world.clock.now(), is_visible(&ObjectKey::new(id::NODES, "", "")));
+        }
+        Ok(json!({ "lines": trace.lines }))
     }
 
     fn plan(&self, mut changes: Vec<(ObjectKey, Value)>) -> Result<Value, Status> {

@@ -9,7 +9,8 @@ use crate::net::policies::reach::{self, DNS_PORT};
 use crate::net::policies::{PolicyScope, PolicyTable, addresses_of, proxy, table};
 use crate::net::services::table::{Backends, Clients, Frontend, ProxyRole, ServiceTable, node_location};
 use crate::net::services::{Services, balancer};
-use crate::net::{Protocol, dns_service};
+use crate::net::wireguard::TunnelStage;
+use crate::net::{Protocol, dns_service, tunnels};
 use crate::{Snapshot, backend, readiness};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -27,6 +28,8 @@ pub(super) struct TracedClient<'a> {
     pub pod: Option<&'a Arc<Object>>,
     /// The cluster IP of DNS.
     pub dns: IpAddr,
+    /// The encryption stage of its node.
+    pub stage: TunnelStage,
     is_on_host: bool,
     services: ServiceTable,
     policies: PolicyTable,
@@ -50,6 +53,8 @@ pub(super) struct TracedHop<'a> {
     pub ingress: Option<bool>,
     /// The source is a node, and `ingress` does not hold for all of its addresses.
     pub depends_on_route: bool,
+    /// The node that the client's node sends the packet to; `None` if it is not routed to a node.
+    pub next_node: Option<String>,
 }
 
 impl<'a> TracedClient<'a> {
@@ -78,6 +83,7 @@ impl<'a> TracedClient<'a> {
             addresses,
             pod,
             dns,
+            stage: snapshot.nodes().get(node).map_or(TunnelStage::Off, |node| tunnels::stage_of(node)),
             is_on_host,
             services: service_table(snapshot, node),
             policies,
@@ -92,8 +98,14 @@ impl<'a> TracedClient<'a> {
     pub fn follow(&self, front: (IpAddr, u16), protocol: Protocol) -> PacketPath<'a> {
         let (address, port) = front;
         let listener = reach::bridge_address(self.snapshot, self.node, self.dns);
-        let direct =
-            |receiver, egress| TracedHop { target: front, receiver, egress, ingress: None, depends_on_route: false };
+        let direct = |receiver, egress| TracedHop {
+            target: front,
+            receiver,
+            egress,
+            ingress: None,
+            depends_on_route: false,
+            next_node: None,
+        };
         if (address == self.dns || Some(address) == listener) && port == DNS_PORT && protocol != Protocol::Sctp {
             let egress =
                 self.source(address).and_then(|own| reach::dns_egress(&self.policies, own, listener, protocol));
@@ -162,17 +174,29 @@ impl<'a> TracedClient<'a> {
         let sent = if relay.is_some() { front } else { target };
         let egress = self.source(address).and_then(|own| self.policies.egress(own, sent.0, protocol, sent.1));
         let receiver = self.snapshot.list(id::PODS, None).find(|pod| receives(pod, target, protocol));
-        let mut hop = TracedHop { target, receiver, egress, ingress: None, depends_on_route: false };
+        // The host's own packets for a node address do not take the tunnel.
+        let is_tunnelled = !self.is_on_host || self.pod.is_none() || self.node_at(front.0).is_none();
+        let next_node = relay.or_else(|| receiver?.pod_node()).or_else(|| self.node_at(address));
+        let next_node = next_node.filter(|_| is_tunnelled).map(str::to_owned);
+        let mut hop = TracedHop { target, receiver, egress, ingress: None, depends_on_route: false, next_node };
         let Some(node) = receiver.and_then(|pod| pod.pod_node()) else { return hop };
         let rules = table(self.snapshot, &PolicyScope { node, dns: None, starting: &[] });
+        // In WireGuard, a node's packets have the address of its bridge.
+        let sources_of = |sender: &str| -> Vec<IpAddr> {
+            if self.stage >= TunnelStage::Prefer && sender != node {
+                reach::bridge_address(self.snapshot, sender, address).into_iter().collect()
+            } else {
+                node_sources(self.snapshot, sender)
+            }
+        };
         let sources = match relay {
-            Some(relay) if relay != node => node_sources(self.snapshot, relay),
+            Some(relay) if relay != node => sources_of(relay),
             None if !self.is_on_host => self.addresses.clone(),
             // The Service range is routed to the bridge, which so provides the source address.
             None if self.pod.is_some() && self.snapshot.projection::<Services>().at(front.0).is_some() => {
                 reach::bridge_address(self.snapshot, self.node, address).into_iter().collect()
             }
-            _ => node_sources(self.snapshot, self.node),
+            _ => sources_of(self.node),
         };
         let verdict = |source: IpAddr| match (relay, self.pod) {
             (None, None) => rules.proxy_ingress(address, source, protocol, port),

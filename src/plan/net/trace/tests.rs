@@ -3,6 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::cluster::encryption::RECORD;
+use crate::net::wireguard::{TunnelKey, TunnelRecord};
 use shoal_model::{ResourceId, Revision};
 
 fn put(snapshot: &mut Snapshot, kind: ResourceId, namespace: &str, name: &str, labels: Value, mut body: Value) {
@@ -60,7 +62,7 @@ fn each_step_of_a_packet_is_told() {
         "a service in another namespace routes to one of its endpoints",
         "an endpoint (a pod in another namespace): egress no policy, ingress DROPPED by policy",
     ];
-    assert_eq!(trace_visible(&snapshot, "cluster.local", &web, packet, &|_| false), hidden);
+    assert_eq!(trace_visible(&snapshot, "cluster.local", &web, packet, &|_| false).lines, hidden);
 }
 
 /// Pod `web` on node `a`, with the fields `client`, and pod `db` on node `b`. The policy selects both.
@@ -157,5 +159,28 @@ fn trace_applies_policies_after_each_translation() {
     ] {
         let text = trace_web(&snapshot, to, port);
         assert!(text.contains(expected), "{to}:{port}: {text}");
+    }
+}
+
+#[test]
+fn trace_shows_the_wireguard_path() {
+    let mut snapshot = shop(json!({}), json!({ "podSelector": {} }));
+    let packet = TracedPacket { to: "db", port: 80, protocol: Protocol::Tcp };
+    assert!(trace_visible(&snapshot, "cluster.local", &web(), packet, &|_| true).peers.is_empty());
+
+    let record =
+        TunnelRecord { key: TunnelKey([1; 32]), port: 1, stage: TunnelStage::Require, ..TunnelRecord::default() };
+    let node = json!({ "metadata": { "name": "a", "annotations": { RECORD: record.to_annotation() } } });
+    snapshot.put(Arc::new(Object::read(ObjectKey::new(id::NODES, "", "a"), Revision(99), node.to_string().into())));
+    assert!(trace_visible(&snapshot, "cluster.local", &web(), packet, &|_| false).peers.is_empty());
+
+    let peers =
+        json!([{ "node": "b", "path": "relayed", "relay": "c", "lastHandshake": 5, "mtu": 1420 }, { "node": "c" }]);
+    for (may_read_nodes, relay) in [(true, "c"), (false, "a voter")] {
+        let mut trace = trace_visible(&snapshot, "cluster.local", &web(), packet, &|_| true);
+        trace.add_paths(serde_json::from_value(json!({ "peers": peers })).ok(), Timestamp(9_000_000), may_read_nodes);
+        let expected =
+            format!("note: node a to node b: WireGuard, relayed by {relay}, last handshake 4s ago, MTU 1420");
+        assert_eq!(trace.lines.last(), Some(&expected));
     }
 }

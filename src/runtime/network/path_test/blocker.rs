@@ -48,7 +48,7 @@ impl DropTrace {
         let mut matches = vec![format!("{ip} saddr {pod}"), format!("{ip} daddr {pod}")];
         if matches!(target, PathTarget::Node { .. }) {
             // Encapsulation clears the trace flag.
-            matches.push(format!("udp dport {} limit rate 20/second", test.vxlan_port));
+            matches.push(format!("udp dport {} limit rate 20/second", test.tunnel_port));
         }
         let mut rules = String::new();
         for hook in HOOKS {
