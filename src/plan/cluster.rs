@@ -9,6 +9,7 @@
 pub mod backups;
 pub mod cloud;
 pub mod directory;
+pub mod encryption;
 pub mod failure_policy;
 pub mod fencing;
 pub mod joining;

@@ -59,6 +59,7 @@ mod subject_restriction;
 mod target_port;
 mod toleration;
 mod topology;
+mod tunnel_record;
 pub mod user_info;
 mod volume_move;
 mod webhook;
@@ -131,8 +132,9 @@ pub fn standard(
         .with_plugin(policy::PolicyParamAccess::new(&objects, webhook.clone()))
         .with_plugin(policy::AdmissionPolicies::new(&objects, webhook.clone()))
         .with_plugin(escalation::Escalation { objects: Arc::clone(&objects), webhook: webhook.clone() })
-        .with_webhooks(webhook::AdmissionWebhooks::new(objects, webhook))
+        .with_webhooks(webhook::AdmissionWebhooks::new(Arc::clone(&objects), webhook))
         .with_guard(node_restriction::NodeRestriction)
+        .with_guard(tunnel_record::ProtectTunnelRecord { objects })
         .with_guard(NamespaceLifecycle)
         .with_guard(failure_policy::KeepFencingRecord)
         .with_guard(qos_class::CompatibleQosClass)

@@ -49,6 +49,9 @@ pub struct FeedRequest {
     /// Whether it takes [`FeedFrame::Nodes`] in place of the objects of other nodes.
     #[serde(default)]
     pub directory: bool,
+    /// Whether it can decode directory entries that have a WireGuard record.
+    #[serde(default)]
+    pub tunnels: bool,
 }
 
 /// What a replica sends.

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
-use super::{fencing, joining, registration};
+use super::{encryption, fencing, joining, registration};
 use crate::index::{KeySet, Map};
 use crate::readiness::is_node_ready;
 use shoal_kube::object::Object;
 use shoal_model::{Cidr, IpFamily, IpRanges};
 pub use shoal_node::net::services::NodeAddresses;
+use shoal_node::net::wireguard::TunnelRecord;
 
 /// Most addresses of each kind in an entry: a node writes them itself.
 const MAX_ADDRESSES: usize = 16;
@@ -22,7 +23,7 @@ const MAX_ADDRESSES: usize = 16;
 pub type DirectoryChanges = BTreeMap<Arc<str>, Option<Arc<NodeEntry>>>;
 
 /// What a Node object says of where the node is, and whether it lives. It travels as the list of its fields, whose order and number
-/// are therefore fixed: another field needs another frame.
+/// are therefore fixed: another field comes last, and is sent only to workers that request it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeEntry {
     /// Where its mesh is dialled.
@@ -35,6 +36,9 @@ pub struct NodeEntry {
     pub ready: bool,
     /// Whether it was declared dead.
     pub declared: bool,
+    /// Its WireGuard state. Without one, the entry has the encoding that older releases read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<Arc<TunnelRecord>>,
 }
 
 /// All nodes. Whoever holds one knows by [`Arc::ptr_eq`] whether another has the same entries.
@@ -61,7 +65,13 @@ impl NodeEntry {
             pod_cidrs: [IpFamily::V4, IpFamily::V6].map(|family| ranges?.of(family)),
             ready: typed.as_deref().is_some_and(is_node_ready),
             declared: typed.as_deref().is_some_and(fencing::is_declared),
+            tunnel: encryption::record_of(node).map(Arc::new),
         }
+    }
+
+    /// Whether it is part of the pod network. A Node that a user has created may not be.
+    pub fn has_pod_range(&self) -> bool {
+        self.pod_cidrs.iter().any(Option::is_some)
     }
 
     /// The address that its pods of a family are reached through, and their range.

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeSpec, Pod};
 use serde_json::{Value, json};
 
 use self::gateway::Reference;
+use super::encryption::RECORD;
 use super::registration::ADDRESSES;
 use crate::net::ingress::{NODE_LABEL, nodes, referenced_secrets};
 use crate::references::{References, is_created_by_node};
@@ -172,7 +173,11 @@ fn labelled(kind: &str, key: &ObjectKey, object: &Value, mut rest: Value) -> Val
     let mut metadata = only(at(object, "/metadata"), &["namespace", "uid", "labels"]);
     crate::write::set(&mut metadata, "name", json!(key.name));
     if key.is(id::NODES) {
-        crate::write::set(&mut metadata, "annotations", only(at(object, "/metadata/annotations"), &[ADDRESSES]));
+        crate::write::set(
+            &mut metadata,
+            "annotations",
+            only(at(object, "/metadata/annotations"), &[ADDRESSES, RECORD]),
+        );
     }
     for (field, value) in [("apiVersion", json!("v1")), ("kind", json!(kind)), ("metadata", metadata)] {
         crate::write::set(&mut rest, field, value);

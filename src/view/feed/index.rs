@@ -60,7 +60,9 @@ impl FeedIndex {
             self.share(record, shared);
             nodes.extend(self.place(&record.key, [node, peer]));
         }
-        let of = |key: &ObjectKey| if key.is(id::NODES) { SharedChange::OnlyNodes } else { SharedChange::Objects };
+        // The deletion of a Node is not delayed, because it revokes the node's WireGuard key.
+        let can_wait = |key: &ObjectKey| key.is(id::NODES) && self.shared.contains_key(key);
+        let of = |key: &ObjectKey| if can_wait(key) { SharedChange::OnlyNodes } else { SharedChange::Objects };
         let changed = self.changes.range(before..).map(|(_, key)| of(key)).max().unwrap_or(SharedChange::Nothing);
         let forgotten = self.changes.drain(..self.changes.len().saturating_sub(MAX_CHANGES)).next_back();
         self.oldest = forgotten.map_or(self.oldest, |(revision, _)| revision);

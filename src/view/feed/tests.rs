@@ -256,6 +256,9 @@ async fn many_followers_are_woken_for_a_service_at_once_and_for_nodes_when_it_is
     write(&store, id::SERVICES, "s", json!({})).await;
     feed.apply(&watch.poll().unwrap().unwrap());
     assert_eq!(woken(), cursors.len());
+    write(&store, id::NODES, "n", Value::Null).await;
+    feed.apply(&watch.poll().unwrap().unwrap());
+    assert_eq!(woken(), cursors.len(), "the removal of a node waits");
 }
 
 #[tokio::test(start_paused = true)]

@@ -180,8 +180,12 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let open = || WorkerDirectory::open(Arc::new(RealDisk), data.path());
         let pod_cidrs = ["10.244.1.0/24".parse().ok(), None];
-        let entry =
-            NodeEntry { addresses: ["10.0.0.1:6443".parse().unwrap()].into(), pod_cidrs, ..NodeEntry::default() };
+        let entry = NodeEntry {
+            addresses: ["10.0.0.1:6443".parse().unwrap()].into(),
+            pod_cidrs,
+            tunnel: Some(Arc::default()),
+            ..NodeEntry::default()
+        };
         let nodes = Some(DirectoryChanges::from([("b".into(), Some(Arc::new(entry.clone())))]));
         let directory = open();
         assert!(directory.update(Revision(1), nodes.clone(), pods(&[("p", Some(POD)), ("q", Some(b""))]), true));

@@ -122,7 +122,7 @@ impl Follower {
     /// Ends well where the replica has no quorum.
     async fn follow(&self, replica: &NodeId) -> io::Result<()> {
         let (revision, resumes) = (self.store.revision(), self.own.lock().is_some());
-        let request = FeedRequest { revision, resumes, directory: self.directory.is_some() };
+        let request = FeedRequest { revision, resumes, directory: self.directory.is_some(), tunnels: true };
         let mut stream = FeedStream::open(&self.mesh, replica, request).await?;
         // Whoever is believed here decides what this node runs.
         if !self.is_replica(replica) && !self.mesh.links().votes(replica) {
@@ -149,8 +149,12 @@ impl Follower {
                             self.check_form(request, sends_directory)?;
                         }
                         FeedFrame::End { revision, whole } => {
+                            let has_keys = affects_keys(&update.nodes);
                             let nodes = sends_directory.then(|| std::mem::take(&mut update.nodes));
                             self.update_directories(*revision, nodes, std::mem::take(&mut pods), *whole);
+                            if has_keys {
+                                self.note_change(true);
+                            }
                         }
                         FeedFrame::Object { key, version, own } if self.directory.is_some() => {
                             let shared = version.as_ref().filter(|_| !*own).map(|(_, json)| &json[..]);
@@ -250,4 +254,9 @@ impl Follower {
             }
         }
     }
+}
+
+/// Whether `nodes` may replace or revoke a WireGuard key, which a restart must not bring back from the disk.
+fn affects_keys(nodes: &DirectoryChanges) -> bool {
+    nodes.values().any(|entry| entry.as_ref().is_none_or(|entry| entry.tunnel.is_some()))
 }

@@ -154,6 +154,7 @@ struct Served {
     running: Arc<Running>,
     cursor: FeedCursor,
     directory: bool,
+    tunnels: bool,
 }
 
 impl Served {
@@ -162,7 +163,7 @@ impl Served {
     fn new(running: Arc<Running>, node: &str, asked: FeedRequest) -> Self {
         let join = if asked.directory { Feed::join_with_directory } else { Feed::join };
         let cursor = join(&mut running.feed.lock(), node, asked.resumes.then_some(asked.revision));
-        Self { running, cursor, directory: asked.directory }
+        Self { running, cursor, directory: asked.directory, tunnels: asked.tunnels }
     }
 
     async fn run(&self, mut stream: FeedStream) -> io::Result<()> {
@@ -173,7 +174,7 @@ impl Served {
             let news = if source == told { None } else { source.clone().map(FeedFrame::Source) };
             told = source;
             let update = self.running.feed.lock().next(&self.cursor, awaited).map_err(io::Error::other)?;
-            stream.send(news.into_iter().chain(frames(update)).map(|frame| frame.encode())).await?;
+            stream.send(news.into_iter().chain(frames(update, self.tunnels)).map(|frame| frame.encode())).await?;
             sleep(GATHER).await;
             tokio::select! {
                 biased;
@@ -186,7 +187,10 @@ impl Served {
     }
 }
 
-fn frames(FeedUpdate { copy, own, nodes }: FeedUpdate) -> impl Iterator<Item = FeedFrame> + Send {
+fn frames(FeedUpdate { copy, own, mut nodes }: FeedUpdate, tunnels: bool) -> impl Iterator<Item = FeedFrame> + Send {
+    for entry in nodes.values_mut().flatten().filter(|entry| !tunnels && entry.tunnel.is_some()) {
+        Arc::make_mut(entry).tunnel = None;
+    }
     let objects = copy.objects.into_iter().map(move |(key, record)| FeedFrame::Object {
         own: own.contains(&key),
         version: record.map(|record| (record.modified, record.value.clone())),
@@ -212,5 +216,38 @@ impl Stream for Served {
 impl Drop for Served {
     fn drop(&mut self) {
         self.running.feed.lock().leave(&self.cursor);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::net::{IpAddr, SocketAddr};
+
+    use super::*;
+    use shoal_model::{Cidr, message_pack};
+    use shoal_plan::cluster::directory::{DirectoryChanges, NodeEntry};
+
+    /// The frame as the releases without encryption define it.
+    #[derive(serde::Serialize)]
+    enum ReleasedFrame {
+        Nodes(BTreeMap<&'static str, (Vec<SocketAddr>, Vec<IpAddr>, [Option<Cidr>; 2], bool, bool)>),
+    }
+
+    #[test]
+    fn tunnel_records_are_sent_only_to_workers_that_request_them() {
+        let nodes = |tunnel| {
+            DirectoryChanges::from([("b".into(), Some(Arc::new(NodeEntry { tunnel, ..NodeEntry::default() })))])
+        };
+        let sent = |tunnels| {
+            let update = FeedUpdate { nodes: nodes(Some(Arc::default())), ..FeedUpdate::default() };
+            frames(update, tunnels).next().unwrap().encode().unwrap()
+        };
+        let released = ReleasedFrame::Nodes(BTreeMap::from([("b", Default::default())]));
+        assert_eq!(sent(false), rmp_serde::to_vec(&released).unwrap());
+        for tunnels in [false, true] {
+            let frame: FeedFrame = message_pack::decode(&sent(tunnels)).unwrap();
+            assert!(matches!(frame, FeedFrame::Nodes(received) if received == nodes(tunnels.then(Arc::default))));
+        }
     }
 }
