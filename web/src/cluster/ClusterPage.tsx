@@ -70,12 +70,13 @@ export function ClusterPage(): VNode {
   );
 }
 
-function Problems({ status: { verdict } }: { status: ClusterStatus }): VNode | null {
-  if (verdict.reasons.length === 0) return null;
+function Problems({ status: { verdict, network = [] } }: { status: ClusterStatus }): VNode | null {
+  const reasons = [...verdict.reasons, ...network];
+  if (reasons.length === 0) return null;
   return (
     <Notice health={verdict.health === "noQuorum" ? "failed" : "degraded"}>
       <ul class="plain-list cluster-reasons">
-        {verdict.reasons.map((reason) => (
+        {reasons.map((reason) => (
           <li key={reason}>
             <InlineCode text={reason} />
           </li>

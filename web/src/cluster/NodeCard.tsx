@@ -10,6 +10,7 @@ import { NodeActions } from "./NodeActions";
 import { compareNames, type NodeRow, podName } from "./nodes";
 import { DiskMeter, type Usage, UsageMeter } from "./NodeUsage";
 import type { Member } from "./status";
+import { tunnelState } from "./tunnels";
 
 const MAX_SQUARES = 120;
 
@@ -60,6 +61,7 @@ function Reachability({ member, row }: { member?: Member; row: NodeRow }): VNode
     member && `gossip ${member.state}`,
     member?.roundTripMicros && `RTT ${formatDuration(member.roundTripMicros / 1000)}`,
     member && `load ${(member.loadMillicores / 1000).toFixed(1)}`,
+    member?.tunnel && `WireGuard ${tunnelState(member.tunnel).label.toLowerCase()}`,
   ];
   return <>{[address, ...parts].filter(Boolean).join(" · ")}</>;
 }

@@ -2,6 +2,7 @@
 import { useIsAdministrator } from "../api/access";
 import { useFetch } from "../api/hooks";
 import type { Loadable } from "../api/objects";
+import type { PeerTunnel, TunnelReport } from "./tunnels";
 
 const STATUS_INTERVAL_MS = 3000;
 /** Gossip suspects a node after about a second. The response comes from the node's memory. */
@@ -114,6 +115,8 @@ export interface ClusterStatus {
   /** The public keys that backups are encrypted for. */
   backupRecipients: string[];
   restoring: boolean;
+  /** Warnings about the encryption of pod traffic. */
+  network?: string[];
 }
 
 export interface Member {
@@ -129,6 +132,8 @@ export interface Member {
   capacityMillicores: number;
   /** The load average, in thousandths. */
   loadMillicores: number;
+  /** The path from the responding node. Absent if encryption is off. */
+  tunnel?: PeerTunnel;
 }
 
 export interface Members {
@@ -157,4 +162,10 @@ export function useMembers(): Loadable<Members> {
 export function useMemberReport(node: string | null): Loadable<MemberReport> {
   const path = node ? `/shoal/v1/members/${encodeURIComponent(node)}/report` : null;
   return useFetch<MemberReport>(path, { everyMs: STATUS_INTERVAL_MS });
+}
+
+/** Requires an administrator. */
+export function useTunnels(node: string): Loadable<TunnelReport> {
+  const path = `/shoal/v1/members/${encodeURIComponent(node)}/tunnels`;
+  return useFetch<TunnelReport>(path, { everyMs: STATUS_INTERVAL_MS });
 }

@@ -1,7 +1,7 @@
 // The tabs and actions of a Node's page.
 import type { Node, Pod } from "kubernetes-types/core/v1";
 import type { VNode } from "preact";
-import { useCan } from "../api/access";
+import { useCan, useIsAdministrator } from "../api/access";
 import { NODE_HISTORIES, PODS } from "../api/builtin";
 import { useList } from "../api/hooks";
 import { UsageCharts } from "../charts/UsageCharts";
@@ -17,6 +17,7 @@ import { type NodeRow, nodeRows, nodeState } from "./nodes";
 import { DiskMeter, UsageMeter, useNodeUsage } from "./NodeUsage";
 import { onNode } from "./operations";
 import { useClusterStatus, useMembers } from "./status";
+import { TunnelCard } from "./TunnelCard";
 
 export const nodeView: ObjectView<Node> = {
   tabs: [
@@ -42,6 +43,7 @@ function NodeOverview(props: ObjectProps<Node>): VNode | null {
   const usage = useNodeUsage().get(row?.name ?? "");
   const disks = useDisks(row && !row.state.isDown ? [row.name] : []);
   const hasHistory = useCan("get", NODE_HISTORIES, { name: row?.name });
+  const hasTunnels = useIsAdministrator() && Boolean(props.object.metadata?.annotations?.["shoal.dev/wireguard"]);
   if (!row) return null;
   return (
     <>
@@ -60,6 +62,7 @@ function NodeOverview(props: ObjectProps<Node>): VNode | null {
           </div>
         </Card>
       </div>
+      {hasTunnels && <TunnelCard node={row.name} />}
       {hasHistory && <UsageCharts of="node" name={row.name} />}
       <Conditions {...props} />
       <Metadata {...props} />

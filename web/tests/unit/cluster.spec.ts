@@ -9,6 +9,7 @@ import { joinCommand } from "../../src/cluster/join";
 import { hasLocalVolume, type PodMove, trackMoves } from "../../src/cluster/moves";
 import { failureTolerance, nodeRows, nodeState } from "../../src/cluster/nodes";
 import { parseTrace } from "../../src/cluster/trace";
+import { tunnelRows } from "../../src/cluster/tunnels";
 
 function node(name: string, ready = "True", unschedulable = false): Node {
   return { metadata: { name }, spec: { unschedulable }, status: { conditions: [{ type: "Ready", status: ready }] } };
@@ -251,4 +252,11 @@ test("a damaged record of backups is empty", () => {
   }
   const files = ["old", "new"].map((path) => ({ time: "t", node: "a", path }));
   expect(parseBackupFiles(JSON.stringify({ files })).map(({ path }) => path)).toEqual(["new", "old"]);
+});
+
+test("WireGuard paths name their relay and list faults first", () => {
+  const peer = { node: "b", relay: "c", endpoint: null, lastHandshake: null, mtu: 1420, problem: null };
+  const peers = ["direct", "relayed", "plain", "down"].map((path) => ({ ...peer, path }));
+  expect(tunnelRows(peers).map(({ label }) => label)).toEqual(["Down", "Plain text", "Direct", "Relayed by c"]);
+  expect(tunnelRows([{ ...peer, path: "direct", problem: "shared address" }])[0]?.health).toBe("degraded");
 });
