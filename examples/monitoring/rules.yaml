@@ -156,6 +156,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The edge process on {{ $labels.instance }}, which serves DNS and Ingress, does not report."
+      - alert: ShoalWireGuardPathDown
+        expr: max(shoal_wireguard_peers{path="down"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node has no WireGuard path to {{ $value }} others. Run `shoal status`."
+      - alert: ShoalEncryptionSwitchUnfinished
+        expr: count(shoal_wireguard_stage > 0 < 3) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A change of network.encryption has not finished, and plain text is accepted. Run `shoal status`."
       - alert: ShoalDnsUpstreamFailing
         expr: rate(shoal_dns_failed_total[5m]) > 0.1 and on (job, instance) kubelet_running_pods
         for: 10m

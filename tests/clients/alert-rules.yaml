@@ -37,6 +37,8 @@ tests:
       - {series: 'aggregator_unavailable_apiservice{name="v1.example.com"}', values: 0x26 1x3}
       - {series: 'shoal_tasks_failing{job="node", instance="w"}', values: 0x26 1x3}
       - {series: 'shoal_edge_up{job="node", instance="w"}', values: 1x28 0 0}
+      - {series: 'shoal_wireguard_peers{path="down"}', values: 0x26 1x3}
+      - {series: shoal_wireguard_stage, values: 0x16 2x13}
       - {series: 'shoal_dns_failed_total{job="node", instance="w"}', values: 0+5x30}
       - {series: 'shoal_ingress_certificate_start_timestamp_seconds{instance="a", namespace="shop", secret="year"}', values: -30000000x30}
       - {series: 'shoal_ingress_certificate_expiration_timestamp_seconds{instance="a", namespace="shop", secret="year"}', values: 1213200x30}
@@ -133,6 +135,8 @@ tests:
       - {series: 'shoal_tasks_failing{job="node", instance="a"}', values: 1x30}
       - {series: 'shoal_tasks_failing{job="api", instance="a"}', values: 1x30}
       - {series: 'shoal_edge_up{job="node", instance="a"}', values: 0x30}
+      - {series: 'shoal_wireguard_peers{path="down"}', values: 1x30}
+      - {series: shoal_wireguard_stage, values: 2x30}
       - {series: 'shoal_dns_failed_total{job="node", instance="a"}', values: 0+60x30}
       - {series: 'shoal_dns_failed_total{job="api", instance="a"}', values: 0+60x30}
       - {series: 'shoal_ingress_certificate_start_timestamp_seconds{instance="a", namespace="shop", secret="web"}', values: -30000000x30}
@@ -166,6 +170,8 @@ tests:
           - {labels: '{alertname="ShoalApiServiceUnavailable"}', value: 1}
           - {labels: '{alertname="ShoalTaskFailing"}', value: 1}
           - {labels: '{alertname="ShoalEdgeDown"}', value: 1}
+          - {labels: '{alertname="ShoalWireGuardPathDown"}', value: 1}
+          - {labels: '{alertname="ShoalEncryptionSwitchUnfinished"}', value: 1}
           - {labels: '{alertname="ShoalDnsUpstreamFailing"}', value: 1}
           - {labels: '{alertname="ShoalIngressErrors"}', value: 1}
           - {labels: '{alertname="ShoalIngressCertificateExpiring"}', value: 1}
