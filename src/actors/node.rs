@@ -35,6 +35,7 @@ use super::agent::{Agent, AgentServices};
 use super::autoscaling::host::AutoscalerHost;
 use super::cluster::admission_status::AdmissionReports;
 use super::cluster::commands::{self, AgentExecutor};
+use super::cluster::encryption_support::RequireEncryptionSupport;
 use super::cluster::senders;
 use super::control::crash_reports::CrashReports;
 use super::control::host::{self, Host};
@@ -248,6 +249,9 @@ fn registry(parts: &NodeParts, cache: &Arc<ObjectCache>) -> Arc<Registry> {
     if parts.guard.is_api_only {
         // envtest disables it too, because no controller creates the default ServiceAccounts.
         rules.remove_plugin("ServiceAccount");
+    }
+    if let Some(mesh) = &parts.mesh {
+        rules = rules.with_plugin(RequireEncryptionSupport { mesh: mesh.clone(), objects: Arc::clone(cache) });
     }
     Registry::new(parts.store.clone(), parts.world.clone(), rules, Arc::clone(cache.snapshot().catalog()))
 }

@@ -5,6 +5,7 @@ mod live;
 mod recovery;
 mod secret;
 pub mod sync;
+mod wireguard;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -27,6 +28,7 @@ pub use shoal_plan::net::proxy_settings::{AcmeSettings, IngressSettings};
 use shoal_plan::net::routes::paths::Routing;
 pub use shoal_runtime::images::registry::RegistrySettings;
 use shoal_runtime::network::bridge::TrafficOptions;
+pub use wireguard::WireGuardSettings;
 
 /// Everything a node must be told.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -205,6 +207,8 @@ pub struct NetworkSettings {
     pub nft_table: String,
     /// MTU of pod interfaces in bytes; 0 for that of the way out.
     pub mtu: u32,
+    /// The encryption of pod traffic between nodes.
+    pub wireguard: WireGuardSettings,
 }
 
 impl NetworkSettings {

@@ -2,8 +2,10 @@
 //!
 //! `show` lists the values and their sources, and `change` edits the cluster settings. `orders` lists the certificates
 //! that a change would order, and `files` checks the files that the settings name.
+//! `encryption` waits for a change of `network.encryption` to take effect.
 
 mod change;
+mod encryption;
 mod files;
 mod orders;
 mod show;

@@ -5,6 +5,9 @@ use serde_json::Value;
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 
 const TOLERATION: &str = "control.default_toleration";
+const ENCRYPTION: &str = "network.encryption";
+const WIREGUARD_PORT: &str = "SHOAL_NETWORK_WIREGUARD_PORT";
+const RECORD: &str = r".metadata.annotations.shoal\.dev/wireguard";
 
 fn value(machine: &Machine, key: &str) -> Result<String, String> {
     machine.local(&["config", "get", key]).map(|text| text.trim().to_owned())
@@ -73,6 +76,81 @@ fn cluster_settings_reach_every_node_and_differences_are_named() {
     wait_until("the edit is stored", PATIENCE, || same(value(&b, "network.vxlan_port")?, "8473".to_owned()));
     let pending = notices(&a).unwrap();
     assert!(!pending.iter().any(|one| one.starts_with("a ") && one.ends_with("restartNeeded")), "{pending:?}");
+}
+
+#[test]
+fn encryption_setting_needs_the_support_of_every_node() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let mut b = Machine::tuned(&segment, "b", "hollow", "eligible = false");
+    b.set(WIREGUARD_PORT, "6443");
+    b.set("SHOAL_NETWORK_ENCRYPTION", "wireguard");
+    b.join(&a, &a.token(&[]));
+    b.wait_ready();
+    wait_until("b's own value is named", PATIENCE, || same(notices(&a)?, vec![format!("b {ENCRYPTION} differs")]));
+    assert_eq!(a.field("node/b", RECORD), "");
+    let set = ["config", "set", ENCRYPTION, "wireguard"];
+    let patch =
+        ["-n=kube-system", "patch", "cm/shoal-settings", "-p", r#"{"data":{"network.encryption":"wireguard"}}"#];
+    for refusal in [a.try_shoal(&set).unwrap_err(), a.try_kubectl(&patch).unwrap_err()] {
+        assert!(refusal.contains("node b cannot encrypt") && refusal.contains("network.wireguard_port"), "{refusal}");
+    }
+
+    b.kill_9();
+    b.set(WIREGUARD_PORT, "51843");
+    b.up(&[]);
+    wait_until("the change is accepted", PATIENCE, || a.try_shoal(&set));
+    wait_until("the worker encrypts", PATIENCE, || same(a.field("node/b", RECORD).contains("require"), true));
+
+    let token = a.token(&["--uses", "1"]);
+    let mut c = Machine::new(&segment, "c", "hollow");
+    c.set(WIREGUARD_PORT, "6443");
+    let refusal = c.refused(&["--join", &a.at(), "--token", &token], PATIENCE);
+    assert!(refusal.contains("but this node cannot") && refusal.contains("network.wireguard_port"), "{refusal}");
+    c.set(WIREGUARD_PORT, "51843");
+    c.join(&a, &token);
+    c.wait_ready();
+    let printed = a.shoal(&["config", "unset", ENCRYPTION]);
+    assert!(printed.contains("encryption is off on all nodes"), "{printed}");
+    assert_eq!(a.field("node/b", RECORD), "");
+}
+
+#[test]
+fn encryption_setting_and_records_survive_other_writes() {
+    let segment = Segment::new();
+    let mut a = Machine::new(&segment, "a", "hollow");
+    a.set("SHOAL_NETWORK_ENCRYPTION", "wireguard");
+    a.up(&[]);
+    a.wait_usable();
+    let is_on = |a: &Machine| {
+        let stored =
+            a.try_kubectl(&["-n=kube-system", "get", "cm/shoal-settings", r"-o=jsonpath={.data.network\.encryption}"])?;
+        let record = a.try_kubectl(&["get", "node/a", &format!("-o=jsonpath={{{RECORD}}}")])?;
+        same((stored.trim(), record.contains("require")), ("wireguard", true))
+    };
+    wait_until("the first node's value is stored", PATIENCE, || is_on(&a));
+    for change in ["shoal.dev/wireguard=other", "shoal.dev/wireguard-"] {
+        let written = a.kubectl(&["annotate", "node/a", "--overwrite", change, &format!("-o=jsonpath={{{RECORD}}}")]);
+        assert!(written.contains("require"), "{change}: {written}");
+    }
+
+    let backup = segment.dir().join("plain.backup");
+    let backup = backup.to_str().unwrap();
+    a.shoal(&["config", "set", ENCRYPTION, "off"]);
+    a.shoal(&["backup", "--plain", backup]);
+    a.shoal(&["config", "unset", ENCRYPTION]);
+    wait_until("the voter's variable applies again", PATIENCE, || is_on(&a));
+
+    a.kill_9();
+    a.set("SHOAL_NETWORK_ENCRYPTION", "off");
+    a.up(&[]);
+    a.wait_ready();
+    a.shoal(&["config", "set", TOLERATION, "77s"]);
+    a.shoal(&["restore", backup]);
+    is_on(&a).unwrap();
+    a.kubectl(&["-n=kube-system", "delete", "cm/shoal-settings", "--wait=false"]);
+    a.kubectl(&["delete", "node/a", "--wait=false"]);
+    wait_until("both are created again", PATIENCE, || is_on(&a));
 }
 
 #[test]

@@ -147,6 +147,9 @@ pub enum Error {
     /// The cluster's settings differ from those that this start began with. They are saved for the next start.
     #[error("the cluster settings have changed; start the node again to apply them")]
     SettingsChanged,
+    /// The first node lacks WireGuard. No cluster was founded.
+    #[error("network.encryption is \"wireguard\", but this node cannot encrypt: {0}")]
+    CannotEncrypt(String),
     /// Actors.
     #[error("failed to start the node's components")]
     Spawn(#[from] ractor::SpawnErr),
@@ -167,9 +170,8 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
         drop(spawn_blocking(|| schema::knows("")));
     }
     let access = access::AccessFiles::load(settings).map_err(Error::AccessFile)?;
-    let layers = StartSettings::load(settings)?;
+    let (layers, mut place) = StartSettings::with_membership(settings, &world).await?;
     let settings = &layers.settings;
-    let mut place = membership::take(settings, &world).await?;
     membership::admin_kubeconfig(settings, &place, &world)?;
     let mut body = mesh_stack::start(settings, &place, restarts, &world).await?;
     let network = platform::member_network(settings, &place, body.kubelet_port());
@@ -203,7 +205,7 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
     };
     let node = Node::assemble(parts, |core| {
         access.install(&core.service, settings);
-        children.push(layers.child(core, &place, &world));
+        children.push(layers.child(core, &place, &body.mesh, &world));
         children.extend(link.map(|link| layers.api_address(core, &body.mesh, link)));
         children.extend(share.children(core, &body));
         children.extend(super::folders::children(core, settings));

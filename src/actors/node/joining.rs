@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::host_network;
 use super::remembered::{self, ClusterFacts, Remembered};
-use crate::settings::{NodeSettings, RuntimeKind};
+use crate::cluster::encryption_support;
+use crate::settings::{NodeSettings, RuntimeKind, SavedSettings};
 use shoal_mesh::identity::token::Presented;
 use shoal_mesh::identity::{
     self, Adoption, Bundle, Credential, Fingerprint, Identity, JoinToken, NodeRequest, pinned_client_config, request,
@@ -73,6 +74,9 @@ pub enum Error {
          cluster first, or join without them and use `kubectl label` and `kubectl taint`"
     )]
     LabelsUnsupported,
+    /// The text has the cause and the remedy. The token was not used.
+    #[error("the cluster encrypts pod traffic, but this node cannot: {0}")]
+    CannotEncrypt(String),
     /// No seed could be asked.
     #[error("failed to join through any of the given addresses; last error: {0}")]
     Seeds(#[source] join::Error),
@@ -136,7 +140,8 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
         seeds.extend(resolve(seed).await?);
     }
     let host = host_ranges(settings, &seeds).await;
-    let asked = ask_for(settings, &token, &host)?;
+    let support = encryption_support::check_host(settings).await;
+    let asked = ask_for(settings, &token, &host, support.is_ok())?;
     let (until, mut pause) = (Instant::now() + BUSY_FOR, BUSY_RETRY.first);
     let (admission, seed) = loop {
         match knock(&seeds, &asked.request, token.fingerprint, world).await {
@@ -151,6 +156,9 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
             }
             Err(Error::Refused(JoinRefusal::Protocol { newest: JOIN_PROTOCOL, .. })) => {
                 return Err(Error::LabelsUnsupported);
+            }
+            Err(Error::Refused(JoinRefusal::CannotEncrypt)) => {
+                return Err(support.err().map_or(Error::Refused(JoinRefusal::CannotEncrypt), Error::CannotEncrypt));
             }
             answered => break answered?,
         }
@@ -195,7 +203,7 @@ async fn resolve(seed: &str) -> Result<Vec<SocketAddr>, Error> {
     if found.is_empty() { Err(failed("it has no address".into())) } else { Ok(found) }
 }
 
-fn ask_for(settings: &NodeSettings, token: &JoinToken, host: &[HostRange]) -> Result<Asked, Error> {
+fn ask_for(settings: &NodeSettings, token: &JoinToken, host: &[HostRange], can_encrypt: bool) -> Result<Asked, Error> {
     let node_key_pem = own_key(&settings.data)?;
     let node_csr_pem = request_for(&node_key_pem)?;
     let facts = machine::facts(&settings.data);
@@ -216,6 +224,7 @@ fn ask_for(settings: &NodeSettings, token: &JoinToken, host: &[HostRange]) -> Re
         routes: sent_ranges(host, true),
         labels: settings.registration.label_texts(),
         taints: settings.registration.taint_texts(),
+        can_encrypt,
         level: level::able(),
     };
     Ok(Asked { request, node_key_pem })
@@ -269,6 +278,7 @@ pub async fn come_back(
         routes: Vec::new(),
         labels: Vec::new(),
         taints: Vec::new(),
+        can_encrypt: false,
         level: level::able(),
     };
     let mut last = Error::Answer("no other node is known".into());
@@ -351,6 +361,7 @@ fn keep(
         ..Remembered::default()
     };
     remembered.meet(peers);
+    SavedSettings::save_encryption(data, admission.network.is_encrypted)?;
     remembered.save(data)?;
     let _ = std::fs::remove_file(data.join(KEY));
     Ok((identity, remembered))

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeSettings;
 use shoal_mesh::identity::{self, write_private};
-use shoal_plan::cluster::settings::{SettingNotice, SettingScope, SettingValues};
+use shoal_plan::cluster::encryption;
+use shoal_plan::cluster::settings::{SettingNotice, SettingScope, SettingValues, is_encrypted};
 
 /// The name of the copy in the data directory.
 const FILE: &str = "cluster-settings.json";
@@ -105,6 +106,20 @@ impl SavedSettings {
         write_private(&data.join(FILE), &serde_json::to_vec_pretty(self).unwrap_or_default())
     }
 
+    /// Records whether the cluster that a node founds or joins encrypts pod traffic, before the node has a store.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn save_encryption(data: &Path, is_enabled: bool) -> Result<(), identity::Error> {
+        let mut saved = Self::load(data);
+        if is_encrypted(&saved.accepted) == is_enabled {
+            return Ok(());
+        }
+        let value = if is_enabled { encryption::WIREGUARD } else { encryption::OFF };
+        saved.accepted.insert(encryption::SETTING.to_owned(), value.to_owned());
+        saved.save(data)
+    }
+
     /// `base` with the saved values.
     pub fn applied_to(&self, base: &NodeSettings) -> LayeredSettings {
         Self { fixed: self.fixed.clone(), ..Self::default() }.layer(base, &self.accepted)
@@ -113,11 +128,16 @@ impl SavedSettings {
     /// Applies `wanted` to `base`. A setting whose new value is invalid keeps its accepted value: falling back to
     /// the default would, for example, withdraw the addresses of all load balancers.
     pub fn layer(&self, base: &NodeSettings, wanted: &SettingValues) -> LayeredSettings {
+        let mut wanted = wanted.clone();
+        // A node cannot encrypt alone. `settings-sync` reports the difference from its own value.
+        if base.network.wireguard.is_enabled {
+            wanted.entry(encryption::SETTING.to_owned()).or_insert_with(|| encryption::OFF.to_owned());
+        }
         let apply = |values: &SettingValues| base.local.schema.apply(base, &self.fixed, values);
         let valid = |values: &SettingValues| {
             Some(LayeredSettings { settings: apply(values).ok()?, accepted: values.clone(), ignored: BTreeMap::new() })
         };
-        if let Some(layered) = valid(wanted) {
+        if let Some(layered) = valid(&wanted) {
             return layered;
         }
         let own =

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ractor::ActorProcessingErr;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{NodeSettings, RuntimeKind, SavedSettings};
 use crate::cluster::cluster_config::ClusterConfig;
@@ -19,6 +20,7 @@ use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{CollectTree as _, IpFamily, ObjectKey, Revision, Scope};
 use shoal_plan::Command;
+use shoal_plan::cluster::encryption;
 use shoal_plan::cluster::restore;
 use shoal_plan::cluster::settings::{
     self, FIXED, NAME, NAMESPACE, NodeSettingsReport, REPORT, SettingNotice, SettingProblem, SettingScope,
@@ -39,6 +41,8 @@ const REPLICA_INTERVAL: Duration = Duration::from_secs(2);
 const WORKER_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a write may delay the next change. Without a quorum it could wait much longer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between attempts to turn encryption on for the voters' files. Each attempt queries all nodes.
+const ENCRYPTION_RETRY: Duration = Duration::from_secs(30);
 /// Maximum number of notices in a report, and of characters in each of their values.
 const MAX_NOTICES: usize = 48;
 const MAX_CHARACTERS: usize = 500;
@@ -77,6 +81,7 @@ struct Progress {
     report: NodeSettingsReport,
     is_unsaved: bool,
     early_turns: u8,
+    encryption_tried: Option<Instant>,
 }
 
 /// The ConfigMap in the local store; `None` if it is missing or cannot be decoded.
@@ -89,6 +94,11 @@ fn read(store: &Store) -> Option<(Value, Revision)> {
 pub fn stored_overrides(store: &Store, name: &str) -> Option<SettingValues> {
     let node = store.get(&ObjectKey::new(id::NODES, "", name)).map(|record| record.object());
     Some(StoredSettings::read(&read(store)?.0).overrides(node.as_ref().map_or("", |node| node.uid())))
+}
+
+/// Whether the stored settings turn encryption on; `None` without the ConfigMap.
+pub fn stored_encryption(store: &Store) -> Option<bool> {
+    Some(settings::is_encrypted(&StoredSettings::read(&read(store)?.0).values))
 }
 
 /// The settings that differ between two sets of accepted values and take effect only at a start.
@@ -166,6 +176,7 @@ impl SettingsSync {
             progress.early_turns += 1;
             return STARTING_INTERVAL;
         }
+        self.enable_encryption(progress).await;
         match read(&self.store) {
             Some((config_map, _)) => self.process(progress, StoredSettings::read(&config_map), node.uid()),
             // The leader runs an older release, or has not created the ConfigMap yet.
@@ -325,7 +336,11 @@ impl SettingsSync {
         }
         let known = read(&self.store);
         let stored = known.as_ref().map(|(config_map, _)| StoredSettings::read(config_map)).unwrap_or_default();
-        let next = stored.reconciled(&self.started.fixed, &self.voters().unwrap_or_default());
+        let mut next = stored.reconciled(&self.started.fixed, &self.voters().unwrap_or_default());
+        // The cluster was founded with encryption, or its ConfigMap was deleted.
+        if known.is_none() && self.base.live().current().network.wireguard.is_enabled {
+            next.values.insert(encryption::SETTING.to_owned(), encryption::WIREGUARD.to_owned());
+        }
         if next == stored {
             return Ok(());
         }
@@ -338,6 +353,31 @@ impl SettingsSync {
             Command::Create { resource: id::CONFIG_MAPS, namespace: NAMESPACE.into(), body }
         };
         self.cluster_config.execute(command).await
+    }
+
+    /// On the leader: turns encryption on if the voters' files request it. It is a separate write, because admission
+    /// may reject it.
+    async fn enable_encryption(&self, progress: &mut Progress) {
+        let is_due = progress.encryption_tried.is_none_or(|tried| tried.elapsed() >= ENCRYPTION_RETRY);
+        if !self.base.network.wireguard.is_enabled || !self.store.leads() || !is_due {
+            return;
+        }
+        let Some((mut body, revision)) = read(&self.store) else { return };
+        if !StoredSettings::read(&body).is_encryption_requested(&self.voters().unwrap_or_default()) {
+            return;
+        }
+        shoal_plan::write::set_at(&mut body, &["data", encryption::SETTING], encryption::WIREGUARD);
+        let command = Command::Update { key: settings::key(), subresource: None, revision, body };
+        let error = match tokio::time::timeout(ENCRYPTION_RETRY, self.cluster_config.execute(command)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(status)) => status.message,
+            Err(elapsed) => elapsed.to_string(),
+        };
+        progress.encryption_tried = Some(Instant::now());
+        tracing::warn!(
+            error,
+            "failed to apply network.encryption from the voters' files; pod traffic is not encrypted"
+        );
     }
 }
 

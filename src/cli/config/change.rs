@@ -8,15 +8,16 @@ use http::Method;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{config_map_path, connect, orders, read_config_map};
+use super::{config_map_path, connect, encryption, orders, read_config_map};
 use crate::arguments::ClientFlags;
 use crate::client::resources::{items, text};
 use crate::client::{self, JSON, Session};
 use crate::failure::Failure;
 use crate::settings::{self, SettingScope, TableSchema};
 use shoal_actors::settings::SettingsSchema as _;
+use shoal_plan::cluster::encryption::SETTING as ENCRYPTION;
 use shoal_plan::cluster::settings::{
-    FIXED, NodeSettingsReport, REPORT, SettingNotice, SettingProblem, SettingValues, StoredSettings,
+    FIXED, NodeSettingsReport, REPORT, SettingNotice, SettingProblem, SettingValues, StoredSettings, is_encrypted,
 };
 
 /// How long the command waits for the nodes to confirm a change.
@@ -28,6 +29,8 @@ const MAX_ATTEMPTS: usize = 8;
 const MAX_NAMES: usize = 10;
 /// Maximum length of a value.
 const MAX_VALUE_BYTES: usize = 16 * 1024;
+
+const IN_EFFECT: &str = "in effect on all nodes now";
 
 /// A key and its new value; `None` removes the stored value.
 pub type Assignment = (String, Option<String>);
@@ -78,7 +81,8 @@ pub async fn change(flags: &ClientFlags, assignments: &[Assignment], is_dry_run:
         }
     }
     let keys: Vec<&str> = assignments.iter().map(|(key, _)| key.as_str()).collect();
-    for line in outcome(&keys, &stored.digest(), &nodes) {
+    let is_switch = keys.contains(&ENCRYPTION);
+    for line in outcome(&keys, &stored.digest(), &nodes).iter().filter(|line| !is_switch || *line != IN_EFFECT) {
         println!("{line}");
     }
     let can_hold = |node: &NodeState| node.report.as_ref().is_some_and(|report| report.can_hold_api_address);
@@ -87,6 +91,9 @@ pub async fn change(flags: &ClientFlags, assignments: &[Assignment], is_dry_run:
             "warning: no node can hold api.address; that takes a voter or standby that has an address in its IP family, \
              does not listen on loopback and does not run the hollow runtime"
         );
+    }
+    if is_switch {
+        encryption::wait_for_switch(&session, is_encrypted(&stored.values)).await?;
     }
     Ok(())
 }
@@ -236,7 +243,7 @@ fn outcome(keys: &[&str], digest: &str, nodes: &[NodeState]) -> Vec<String> {
         );
     }
     let mut lines: Vec<String> = match groups.get(APPLIED) {
-        Some(_) if groups.len() == 1 => vec!["in effect on all nodes now".to_owned()],
+        Some(_) if groups.len() == 1 => vec![IN_EFFECT.to_owned()],
         _ if groups.is_empty() => {
             vec!["failed to list the nodes; `shoal status` shows whether they have applied it".to_owned()]
         }
@@ -287,6 +294,8 @@ mod tests {
             (&["network.load_balancer_pools", "10.43.1.0/24"], "10.43.0.0/16"),
             (&["network.cluster_dns", "10.96.0.10"], "10.43.0.0/16"),
             (&["network.vxlan_port", "6443"], "uses that UDP port"),
+            (&["network.encryption", "on"], "one of off, wireguard"),
+            (&["network.encryption=wireguard", "network.vxlan_port=51843"], "uses that UDP port"),
             (&["api.address", "192.0.2.70"], "192.0.2.64/27"),
             (&["api.address", "192.0.2.1"], "address of a node"),
             (&["api.address", "2001:db8::1"], "IP family"),

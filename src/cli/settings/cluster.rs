@@ -67,6 +67,13 @@ fn layer(base: &NodeSettings, fixed: &SettingValues, values: &SettingValues) -> 
         );
         return Err(Error::Syntax { origin: STORED, reason });
     }
+    if vxlan_port != base.network.vxlan_port
+        && settings.node.network.wireguard.is_enabled
+        && vxlan_port == base.network.wireguard.port
+    {
+        let reason = format!("network.vxlan_port cannot be {vxlan_port}: network.encryption uses that UDP port");
+        return Err(Error::Syntax { origin: STORED, reason });
+    }
     let mut founded = settings.clone();
     for (key, value) in fixed {
         founded.parse(key, &Value::One(value.clone()), &STORED)?;

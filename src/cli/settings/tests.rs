@@ -292,3 +292,18 @@ fn dashboard_is_enabled_unless_the_node_or_the_cluster_turns_it_off() {
     let stored = [("dashboard.enabled".to_owned(), "false".to_owned())].into_iter().collect();
     assert!(!TableSchema.apply(&base, &Default::default(), &stored).unwrap().api.is_dashboard_enabled);
 }
+
+#[test]
+fn encryption_follows_the_cluster_and_not_the_file() {
+    for (file, stored, expected) in [
+        ("wireguard", None, false),
+        ("wireguard", Some("off"), false),
+        ("wireguard", Some("wireguard"), true),
+        ("off", Some("wireguard"), true),
+    ] {
+        let base = load(&format!("network.encryption = '{file}'"), &[], &[]).unwrap().node;
+        let values = stored.map(|value| ("network.encryption".to_owned(), value.to_owned())).into_iter().collect();
+        let layered = shoal_actors::settings::SavedSettings::default().layer(&base, &values);
+        assert_eq!(layered.settings.network.wireguard.is_enabled, expected, "{file}, {stored:?}");
+    }
+}

@@ -69,6 +69,9 @@ pub struct JoinRequest {
     /// Taints for the new Node, as `KEY[=VALUE]:EFFECT`.
     #[serde(default)]
     pub taints: Vec<String>,
+    /// Whether the node can encrypt pod traffic.
+    #[serde(default)]
+    pub can_encrypt: bool,
 }
 
 impl std::fmt::Debug for JoinRequest {
@@ -140,6 +143,8 @@ pub struct ClusterNetwork {
     pub cluster_domain: String,
     /// Service address of the API.
     pub api_service_ip: String,
+    /// Whether `network.encryption` is on.
+    pub is_encrypted: bool,
 }
 
 /// Why a node is not let in.
@@ -210,6 +215,9 @@ pub enum JoinRefusal {
     /// The request cannot be read, or says what it must not.
     #[error("the request is malformed: {0}")]
     Malformed(String),
+    /// `network.encryption` is on. Releases without it get [`Self::Older`] instead.
+    #[error("the cluster encrypts pod traffic, but this node cannot")]
+    CannotEncrypt,
     /// A reason that this release does not know.
     #[serde(other)]
     #[error("a reason that this release does not recognize")]

@@ -65,6 +65,7 @@ fn request() -> JoinRequest {
         routes: Vec::new(),
         labels: vec!["disk=ssd".into()],
         taints: vec!["gpu:NoSchedule".into()],
+        can_encrypt: true,
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::encryption;
 use super::failure_policy::FailurePolicy;
 use super::quorum::QuorumPolicy;
 use crate::Snapshot;
@@ -98,6 +99,26 @@ pub fn is_config_map(key: &ObjectKey) -> bool {
     key.is(id::CONFIG_MAPS) && &*key.namespace == NAMESPACE && &*key.name == NAME
 }
 
+/// Whether `values` turn the encryption of pod traffic on.
+pub fn is_encrypted(values: &SettingValues) -> bool {
+    values.get(encryption::SETTING).is_some_and(|value| value == encryption::WIREGUARD)
+}
+
+/// The ConfigMap of a backup with the `network.encryption` of the `current` one; `None` if they have the same.
+///
+/// A restore must neither expose pod traffic, nor skip the check that all nodes can encrypt.
+pub fn keep_encryption(saved: &Value, current: &Value) -> Option<Value> {
+    let mut settings = StoredSettings::read(saved);
+    let kept = StoredSettings::read(current).values.remove(encryption::SETTING);
+    if settings.values.remove(encryption::SETTING) == kept {
+        return None;
+    }
+    settings.values.extend(kept.map(|value| (encryption::SETTING.to_owned(), value)));
+    let mut adapted = saved.clone();
+    settings.write(&mut adapted);
+    Some(adapted)
+}
+
 impl StoredSettings {
     /// Reads the ConfigMap. An origin that is malformed or outdated is dropped.
     pub fn read(config_map: &Value) -> Self {
@@ -158,7 +179,8 @@ impl StoredSettings {
         let mut next = self.clone();
         let keys: BTreeSet<&String> =
             voters.values().flat_map(BTreeMap::keys).chain(self.origins.keys()).collect_tree();
-        for key in keys.into_iter().filter(|key| !FIXED.contains(&key.as_str())) {
+        // A lost file or variable must not turn encryption off.
+        for key in keys.into_iter().filter(|key| !FIXED.contains(&key.as_str()) && *key != encryption::SETTING) {
             let local: BTreeSet<Option<&String>> = voters.values().map(|values| values.get(key)).collect_tree();
             let Some(agreed) = local.first().copied().filter(|_| local.len() == 1) else { continue };
             let follows_files = match self.origins.get(key) {
@@ -183,6 +205,11 @@ impl StoredSettings {
         }
         next.values.extend(fixed.clone());
         next
+    }
+
+    /// Whether no `network.encryption` is stored, and the files of all `voters` turn it on.
+    pub fn is_encryption_requested(&self, voters: &BTreeMap<String, SettingValues>) -> bool {
+        !self.values.contains_key(encryption::SETTING) && !voters.is_empty() && voters.values().all(is_encrypted)
     }
 }
 
@@ -342,5 +369,28 @@ mod tests {
         let restored = StoredSettings { values: domain("other.local"), ..StoredSettings::default() };
         assert!(restored.overrides("a").is_empty());
         assert_eq!(restored.reconciled(&domain("cluster.local"), &BTreeMap::new()).values, domain("cluster.local"));
+    }
+
+    #[test]
+    fn encryption_is_requested_by_the_files_of_all_voters_but_never_copied() {
+        let values = |value: &str| SettingValues::from([(encryption::SETTING.to_owned(), value.to_owned())]);
+        let files = |a, b| BTreeMap::from([("a".to_owned(), values(a)), ("b".to_owned(), values(b))]);
+        let agreed = files("wireguard", "wireguard");
+        let empty = StoredSettings::default();
+        assert_eq!(empty.reconciled(&SettingValues::new(), &agreed), empty);
+        assert!(empty.is_encryption_requested(&agreed));
+        assert!(!empty.is_encryption_requested(&files("wireguard", "off")));
+        assert!(!empty.is_encryption_requested(&BTreeMap::new()));
+        assert!(!StoredSettings { values: values("off"), ..empty }.is_encryption_requested(&agreed));
+    }
+
+    #[test]
+    fn encryption_is_not_changed_by_a_restore() {
+        let on = json!({ "data": { encryption::SETTING: "wireguard" } });
+        let plain = json!({ "data": { KEY: "1h" } });
+        let both = json!({ "data": { KEY: "1h", encryption::SETTING: "wireguard" } });
+        assert_eq!(keep_encryption(&both, &on), None);
+        assert_eq!(keep_encryption(&plain, &on).as_ref(), Some(&both));
+        assert_eq!(keep_encryption(&both, &Value::Null), Some(plain));
     }
 }

@@ -25,6 +25,7 @@ use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::is_allocation;
 use shoal_plan::cluster::restore::snapshots::{KeptSnapshots, is_snapshot_api};
 use shoal_plan::cluster::restore::{is_builtin_address, is_settings, keeps_service_range, may_touch, same};
+use shoal_plan::cluster::settings;
 use shoal_procedure::image_catalog;
 use shoal_store::backup::{Error, Object};
 
@@ -195,7 +196,8 @@ impl RestorePlan {
             let volume = context.mapping.adapt(&parse(saved), current.map(parse).as_ref())?;
             Some(Object { key: key.clone(), value: volume.to_string().into() })
         });
-        match (relocated.as_ref().or(saved), current) {
+        let adapted = relocated.or_else(|| self.keep_encryption(saved.filter(|_| is_settings(&key))?, current));
+        match (adapted.as_ref().or(saved), current) {
             (Some(saved), Some(current)) if saved.value == current.value => self.totals.same += 1,
             // If a new cluster does not have the object yet, its controller creates it in the right range.
             (Some(saved), _)
@@ -225,6 +227,14 @@ impl RestorePlan {
                 }
             }
         }
+    }
+
+    /// The cluster settings as the server restores them, if they differ from those of the backup.
+    fn keep_encryption(&mut self, saved: &Object, current: Option<&Object>) -> Option<Object> {
+        let adapted = settings::keep_encryption(&parse(saved), &current.map(parse).unwrap_or_default())?;
+        let note = "network.encryption differs in the backup and is not restored; change it with `shoal config set`";
+        self.notes.push(note.to_owned());
+        Some(Object { key: saved.key.clone(), value: adapted.to_string().into() })
     }
 
     /// Returns false if the object is restored like any other.

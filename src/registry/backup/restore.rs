@@ -23,6 +23,7 @@ use shoal_plan::cluster::restore::mapping;
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::{RestoreScope, holder, is_allocation};
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE, is_mark, mark_key};
+use shoal_plan::cluster::settings;
 use shoal_procedure::image_catalog;
 use shoal_store::{self as store, Expect, Op, OpAction, Store, Txn, level};
 use shoal_world::task::spawn_bounded;
@@ -220,6 +221,7 @@ impl Applier<'_> {
                 continue;
             }
             let (value, expect) = keep_volume_node(store, key, value.as_ref(), expect);
+            let (value, expect) = keep_encryption(store, key, value, expect);
             match action(key, value.clone())? {
                 Err(why) => prepared.response.left_out.push(format!("{key}: {why}")),
                 Ok(action) if key.is(id::PODS) => self.prepare_pod(key, value.as_deref(), action, &mut prepared)?,
@@ -288,6 +290,16 @@ fn keep_volume_node(store: &Store, key: &ObjectKey, value: Option<&Bytes>, expec
     let adapted = node.map(|node| mapping::on_node(&saved, Some(&current), node)).filter(|adapted| *adapted != saved);
     let expect = if matches!(expect, Expect::Any) { Expect::Revision(record.modified) } else { expect };
     (Some(adapted.map_or_else(|| value.clone(), |adapted| adapted.to_string().into())), expect)
+}
+
+/// Keeps the cluster's `network.encryption` in the restored settings.
+fn keep_encryption(store: &Store, key: &ObjectKey, value: Option<Bytes>, expect: Expect) -> (Option<Bytes>, Expect) {
+    let Some(saved) = value.as_ref().filter(|_| settings::is_config_map(key)) else { return (value, expect) };
+    let record = store.get(key);
+    let current = record.as_ref().and_then(|record| parse(&record.value).ok()).unwrap_or_default();
+    let adapted = settings::keep_encryption(&parse(saved).unwrap_or_default(), &current);
+    let expect = record.map_or(Expect::Absent, |record| Expect::Revision(record.modified));
+    (adapted.map(|adapted| Bytes::from(adapted.to_string())).or(value), expect)
 }
 
 /// Rejects a write outside `scope`. Returns the precondition that keeps the write inside it until the commit.

@@ -102,6 +102,7 @@ fn blank_network() -> NetworkSettings {
         node_prefix: Default::default(),
         cloud: Default::default(),
         vxlan_port: 0,
+        wireguard: Default::default(),
         routing: Default::default(),
         vxlan_sources: Vec::new(),
         source_check_exempt: Vec::new(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{AuthorityService, rotation};
 use crate::cluster::cluster_config::Entries;
 use crate::cluster::members::TOKEN_AUTHORITY;
+use crate::settings::sync::stored_encryption;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::token::{self, TokenError, TokenRecord};
@@ -53,6 +54,9 @@ impl AuthorityService {
         }
         self.show_token(&request)?;
         check_ranges(&request, &self.terms.network)?;
+        if !request.can_encrypt && self.is_encrypted() {
+            return Err(JoinRefusal::CannotEncrypt);
+        }
         let initial = self.note_initial_config(&request)?;
         let known = self.known(&request.name, key)?;
         let node_chain_pem = self.sign(&request, now)?;
@@ -96,13 +100,18 @@ impl AuthorityService {
         Ok(initial.note(name, existing.map(|node| &**node)))
     }
 
+    /// A new cluster accepts nodes before it has stored its settings.
+    fn is_encrypted(&self) -> bool {
+        stored_encryption(&self.store).unwrap_or(self.terms.network.is_encrypted)
+    }
+
     fn admission(&self, name: &NodeId, node_chain_pem: String, raft_id: u64, pod_cidr: String) -> Admission {
         Admission {
             name: name.clone(),
             node_chain_pem,
             authorities_pem: self.live.bundle().pem(),
             raft_id,
-            network: ClusterNetwork { pod_cidr, ..self.terms.network.clone() },
+            network: ClusterNetwork { pod_cidr, is_encrypted: self.is_encrypted(), ..self.terms.network.clone() },
             peers: self.peers(name),
             founding: self.live.founding(),
         }

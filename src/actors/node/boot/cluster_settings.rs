@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use super::Error;
-use super::membership::NodeMembership;
+use super::membership::{self, NodeMembership};
 use crate::agent::state_guard::StateGuard;
 use crate::cluster::cluster_config::ClusterConfig;
+use crate::cluster::encryption_support;
 use crate::network::api_address::ApiAddress;
 use crate::node::Core;
+use crate::node::remembered::Remembered;
 use crate::settings::sync::{SettingsSync, pending_restart, stored_overrides};
 use crate::settings::{NodeSettings, SavedSettings};
 use crate::supervisor::Child;
@@ -30,11 +32,30 @@ pub struct StartSettings {
 }
 
 impl StartSettings {
+    /// Loads the settings, and founds or joins a cluster if the node is new. The result has the cluster's
+    /// `network.encryption`, which the node needs before it sets up its network.
+    ///
+    /// # Errors
+    /// As [`membership::take`], and if the node would found an encrypted cluster but cannot encrypt.
+    pub async fn with_membership(base: &NodeSettings, world: &World) -> Result<(Self, NodeMembership), Error> {
+        let layers = Self::load(base)?;
+        let is_new = Remembered::load(&base.data)?.is_none();
+        let founds_encrypted = is_new && base.mesh.join.is_empty() && base.network.wireguard.is_enabled;
+        if founds_encrypted {
+            encryption_support::check_host(base).await.map_err(Error::CannotEncrypt)?;
+        }
+        let place = membership::take(&layers.settings, world).await?;
+        if founds_encrypted {
+            SavedSettings::save_encryption(&base.data, true)?;
+        }
+        Ok((if is_new { Self::load(base)? } else { layers }, place))
+    }
+
     /// Applies the copy of the cluster settings in the data directory.
     ///
     /// # Errors
     /// If the node's own OIDC settings cannot be used. Stored settings never fail a start.
-    pub fn load(base: &NodeSettings) -> Result<Self, Error> {
+    fn load(base: &NodeSettings) -> Result<Self, Error> {
         let saved = SavedSettings::load(&base.data);
         let layered = saved.applied_to(base);
         if layered.settings.oidc == base.oidc {
@@ -94,7 +115,8 @@ impl StartSettings {
     }
 
     /// The task that applies later changes.
-    pub fn child(&self, core: &Core, place: &NodeMembership, world: &World) -> Child {
+    pub fn child(&self, core: &Core, place: &NodeMembership, mesh: &Mesh, world: &World) -> Child {
+        encryption_support::serve(mesh, self.base.live());
         core.cache.set_live_values(self.settings.live_values());
         PodSecuritySettings::publish(&core.cache, &self.settings.pod_security);
         // `SettingsSync` reports the issuers that cannot be used.

@@ -6,6 +6,7 @@ use super::SECOND;
 use crate::settings::parse;
 use crate::settings::row::{Setting, many, one};
 use shoal_plan::cluster::cloud::CloudProvider;
+use shoal_plan::cluster::encryption::{OFF, WIREGUARD};
 use shoal_plan::net::routes::paths::Routing;
 
 const CLOUDS: [(&str, CloudProvider); 3] = [
@@ -121,6 +122,33 @@ pub const SETTINGS: &[Setting] = &[
         "MTU of pod interfaces. 0: the MTU of the node's link, less the VXLAN overhead (50 bytes, or 70 with IPv6) unless `network.routing` is `direct`.",
         |s, v| parse::number(v, 0..=65_535).map(|mtu| s.node.network.mtu = mtu),
     ),
+    one(
+        "network.encryption",
+        "off or wireguard",
+        "`wireguard`: encrypt all pod traffic between nodes, and connect nodes behind NAT. Every node needs the kernel's WireGuard or `wireguard-go`. The file of the first node, or the files of all voters, can turn it on, but no file turns it off.",
+        |s, v| parse::choice(v, &[(OFF, false), (WIREGUARD, true)]).map(|is_enabled| s.node.network.wireguard.is_enabled = is_enabled),
+    ).live(),
+    one(
+        "network.wireguard_port",
+        "number",
+        "UDP port of WireGuard on this node.",
+        |s, v| parse::number(v, 1..=65_535).map(|port| s.node.network.wireguard.port = port),
+    ),
+    one(
+        "network.wireguard_endpoint",
+        "host:port",
+        "Public address and port that a router forwards to `network.wireguard_port` of this node. Empty: other nodes use the node's addresses and the addresses that its packets come from.",
+        |s, v| {
+            s.node.network.wireguard.endpoint = parse::optional(v, "a host with a port, such as 203.0.113.7:51843", parse::host_port)?;
+            Ok(())
+        },
+    ),
+    one(
+        "network.key_rotation",
+        "duration",
+        "Age at which a node replaces its WireGuard key, 1s to 365d.",
+        |s, v| parse::within(v, SECOND, Duration::from_hours(365 * 24)).map(|age| s.node.network.wireguard.key_rotation = age),
+    ).live(),
     one(
         "ingress.http_port",
         "number",
