@@ -9,6 +9,11 @@ const FILE: &str = "SHOAL_TEST_MARGINS";
 /// If this variable is set, [`time_limit`] fails the test. `scripts/soak timing` sets it and runs each test alone.
 const ENFORCE_TIME_LIMITS: &str = "ENFORCE_TIME_LIMITS";
 
+/// Multiplies a timeout by `TEST_SLOWDOWN`, which is set on emulated CPUs.
+pub fn scaled(timeout: Duration) -> Duration {
+    timeout * std::env::var("TEST_SLOWDOWN").ok().and_then(|factor| factor.parse::<u32>().ok()).unwrap_or(1)
+}
+
 /// Prints a measured duration. Its limit is enforced only on request, because a busy machine can exceed any limit.
 pub fn time_limit(what: &str, took: Duration, limit: Duration) {
     println!("{what}: {took:.1?} (limit {limit:?})");

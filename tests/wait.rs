@@ -25,6 +25,7 @@ thread_local! {
 /// Repeats `check` until it succeeds. Returns its last error after `limit`.
 pub fn until<T, E>(what: &dyn Debug, limit: Duration, mut check: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let start = Instant::now();
+    let limit = crate::margin::scaled(limit);
     loop {
         match attempt(&mut check) {
             Ok(found) => {
@@ -33,7 +34,7 @@ pub fn until<T, E>(what: &dyn Debug, limit: Duration, mut check: impl FnMut() ->
             }
             Err(error) if start.elapsed() > limit => return Err(error),
             // A long wait ends at most 5 % late.
-            Err(_) => sleep((start.elapsed() / 20).clamp(MIN_INTERVAL, MAX_INTERVAL)),
+            Err(_) => sleep((start.elapsed() / 20).clamp(MIN_INTERVAL, crate::margin::scaled(MAX_INTERVAL))),
         }
     }
 }

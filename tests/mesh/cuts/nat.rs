@@ -5,25 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::super::harness::process::{bounded, ip, nft, within};
 use super::super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
-
-/// The namespace of a machine's segment, which has the address of the default gateway.
-fn router_of(machine: &Machine) -> String {
-    machine.namespace().rsplit_once('-').expect("the name follows a hyphen").0.to_owned()
-}
-
-/// Connects the segment of `private` to the segment of `public` through a NAT with the given address.
-fn add_nat(private: &Machine, public: &Machine, address: std::net::Ipv4Addr) {
-    let (router, outside, port) = (router_of(private), router_of(public), &private.name);
-    ip(&format!("link add wan netns {router} type veth peer name nat-{port} netns {outside}"));
-    ip(&format!("-n {outside} link set nat-{port} master bridge up"));
-    ip(&format!("-n {router} address add {address}/24 dev wan"));
-    ip(&format!("-n {router} link set wan up"));
-    bounded(within(&router, "sh").args(["-c", "echo 1 >/proc/sys/net/ipv4/ip_forward"]), PATIENCE).unwrap();
-    let chain = "type nat hook postrouting priority 100;\n oifname \"wan\" masquerade";
-    nft(&router, &format!("table ip nat {{\n chain leaving {{\n {chain}\n }}\n}}\n"));
-}
 
 fn voters(node: &Machine) -> Result<String, String> {
     Ok(node.voters()?.into_iter().collect())
@@ -45,8 +27,8 @@ fn nodes_behind_separate_nats_do_not_both_vote() {
     a.up(&[]);
     a.wait_usable();
     let token = a.token(&[]);
-    for (node, host) in [(&mut b, 201), (&mut c, 202), (&mut extra, 203)] {
-        add_nat(node, &a, public.address(host));
+    for (node, site, host) in [(&mut b, &left, 201), (&mut c, &right, 202), (&mut extra, &third, 203)] {
+        site.add_nat(&public, host, "masquerade");
         node.join(&a, &token);
         node.wait_ready();
     }

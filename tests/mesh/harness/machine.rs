@@ -163,6 +163,16 @@ impl Machine {
         self.place.namespace.clone()
     }
 
+    /// The MAC address of its link to the segment.
+    pub fn mac(&self) -> &str {
+        &self.place.mac
+    }
+
+    /// The name of its pods' bridge.
+    pub fn bridge(&self) -> &str {
+        &self.place.unique
+    }
+
     /// Where its API and mesh are.
     pub fn at(&self) -> String {
         format!("{}:6443", self.ip)

@@ -32,6 +32,7 @@ pub fn within(namespace: &str, program: &str) -> Command {
 
 /// Runs a command to its end; what it printed, or its complaint. Killed after `bound`.
 pub fn bounded(command: &mut Command, bound: Duration) -> Result<String, String> {
+    let bound = crate::margin::scaled(bound);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(|error| error.to_string())?;
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
     let (done, wait) = mpsc::channel();

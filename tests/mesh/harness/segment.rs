@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
-use super::process::{ip, nft};
+use super::process::{bounded, ip, nft, within};
 
 /// Tells segments of one test run apart.
 static NEXT: AtomicU8 = AtomicU8::new(0);
@@ -53,6 +54,24 @@ impl Segment {
     /// The segment's address with this last part; no machine is given one above 200.
     pub fn address(&self, last: u8) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, self.nth, last)
+    }
+
+    /// The network namespace of the bridge, which has the address of the default gateway.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// Connects the gateway to `public` by the link `wan`, with `public.address(host)` and this nftables NAT statement.
+    pub fn add_nat(&self, public: &Self, host: u8, statement: &str) {
+        let (router, outside) = (&self.namespace, &public.namespace);
+        ip(&format!("link add wan netns {router} type veth peer name nat{host} netns {outside}"));
+        ip(&format!("-n {outside} link set nat{host} master bridge up"));
+        ip(&format!("-n {router} address add {}/24 dev wan", public.address(host)));
+        ip(&format!("-n {router} link set wan up"));
+        let forward = ["-c", "echo 1 >/proc/sys/net/ipv4/ip_forward"];
+        bounded(within(router, "sh").args(forward), Duration::from_secs(20)).expect("forwarding can be enabled");
+        let chain = format!("type nat hook postrouting priority 100;\n oifname \"wan\" {statement}");
+        nft(router, &format!("table ip nat {{\n chain leaving {{\n {chain}\n }}\n}}\n"));
     }
 
     /// Files of the test.
