@@ -17,6 +17,8 @@ mod death;
 mod drain;
 mod dual_stack;
 mod edge;
+#[cfg(test)]
+mod encryption;
 mod five_nodes;
 mod gateway;
 mod guestbook;
