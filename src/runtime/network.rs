@@ -16,6 +16,7 @@ pub mod routes;
 pub mod services;
 mod source_check;
 mod sysctl;
+pub mod wireguard;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;

@@ -58,6 +58,7 @@ const OWN_ENTRIES: &[&str] = &[
     "upgrade",
     "usage-history",
     "usage-history.next",
+    "wireguard",
     crate::install::unit::RECORD,
     VOLUMES,
 ];

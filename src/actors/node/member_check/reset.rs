@@ -26,6 +26,7 @@ const ENTRIES: &[&str] = &[
     "nodes",
     "overtaken",
     "peer-pods",
+    "wireguard",
     contacts::FILE,
     rejoin::NOTE,
     remembered::FILE,
