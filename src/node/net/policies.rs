@@ -12,6 +12,8 @@ use shoal_model::Cidr;
 /// The bit is outside the masks of kube-proxy (`0xc000`), the CNI plugin portmap (`0x2000`) and
 /// Tailscale (`0xff0000`), and is clear in the default mark of `wg-quick` (`0xca6c`).
 pub const PROXY_MARK: u32 = 0x1000;
+/// The socket mark of the API server's connections to endpoints. They take the encrypted tunnel also to a node's address.
+pub const ENDPOINT_MARK: u32 = 0x80;
 
 /// What a node lets through.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -128,6 +128,7 @@ impl BridgeNetwork {
             return outcome.map(|()| false);
         }
         outcome = outcome.and(routes::destroy(&host, &options.bridge, &options.nft_table).await);
+        outcome = outcome.and(super::wireguard::destroy(&host, options).await);
         outcome = outcome.and(SourceCheck::destroy(&options.nft_table).await);
         outcome = outcome.and(link::remove(&host, &options.bridge).await);
         outcome = outcome

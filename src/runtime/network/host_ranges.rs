@@ -10,7 +10,7 @@ use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType};
 use rtnetlink::{Handle, RouteMessageBuilder};
 
-use super::routes::{PROTOCOL, tunnel_name};
+use super::routes::{PROTOCOL, tunnel_name, wireguard_name};
 use super::{Cidr, IpFamily, link};
 use crate::Error;
 use crate::machine::MachineNames;
@@ -72,7 +72,7 @@ impl HostLinks {
         let bridges = links.iter().filter(is_marked).filter_map(name).chain([bridge, DEFAULT_BRIDGE]);
         let mut own = BTreeSet::new();
         for bridge in bridges {
-            own.insert(bridge.to_owned());
+            own.extend([bridge.to_owned(), wireguard_name(bridge)]);
             own.extend(IpFamily::ALL.map(|family| tunnel_name(bridge, family)));
         }
         let named = links.iter().filter_map(|link| Some((link.header.index, name(link)?.to_owned())));

@@ -16,6 +16,7 @@ use shoal_node::net::policies::{Allowed, PROXY_MARK, PolicyPeer, PolicyTable, Po
 
 use super::Protocol;
 use super::options::NetworkOptions;
+use super::routes::wireguard_name;
 use crate::Error;
 use crate::nft::kept::{Contents, Definition, Element, KeptTable};
 use crate::nft::{FAMILIES, NEIGHBOUR_DISCOVERY, NftFamily};
@@ -134,6 +135,11 @@ impl ProxyRules {
         // The receiver has decremented the TTL when its forward hook runs.
         let lowest = PROXY_TTL - hops - 1;
         let mut rules = Self::default();
+        if hops > 0 {
+            // The sender of a relayed packet has lowered its TTL, unless it is the proxy's.
+            let device = wireguard_name(&options.bridge);
+            rules.forwarded = format!("    ct state untracked iifname \"{device}\" oifname \"{device}\" accept\n");
+        }
         let [mut marked, mut unmarked, mut sources] = <[String; 3]>::default();
         for pods in options.pod_cidr.iter() {
             let NftFamily { family, suffix, ip, .. } = NftFamily::of(pods.family());

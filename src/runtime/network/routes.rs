@@ -29,6 +29,8 @@ use netlink::Kernel;
 use shoal_node::net::routes::paths::PeerPath;
 use shoal_node::net::routes::{self, Leg, OverlaySettings, RefusedRoute, RouteChange, RouteTable};
 
+pub(super) use netlink::{destination_range, preferred_source};
+pub(super) use probe::MAGIC as PROBE_MAGIC;
 #[cfg(feature = "fuzz")]
 pub use probe::fuzz;
 pub use shoal_node::net::routes::paths::Routing;
@@ -196,7 +198,15 @@ pub(super) async fn destroy(host: &Handle, bridge: &str, table: &str) -> Result<
 
 /// Name of the VXLAN device beside a bridge: the bridge's and `.vx` (`.v6` for IPv6), shortened with a hash where that is too long.
 pub fn tunnel_name(bridge: &str, family: IpFamily) -> String {
-    let ending = if family == IpFamily::V4 { "vx" } else { "v6" };
+    name_beside(bridge, if family == IpFamily::V4 { "vx" } else { "v6" })
+}
+
+/// The name of the WireGuard device beside a bridge, shortened like [`tunnel_name`].
+pub fn wireguard_name(bridge: &str) -> String {
+    name_beside(bridge, "wg")
+}
+
+fn name_beside(bridge: &str, ending: &str) -> String {
     let full = format!("{bridge}.{ending}");
     if full.len() <= MAX_NAME {
         return full;

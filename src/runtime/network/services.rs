@@ -9,6 +9,8 @@ pub mod hold;
 mod render;
 mod unanswered;
 
+pub(super) use render::connection_label;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 

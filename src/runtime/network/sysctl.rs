@@ -52,6 +52,22 @@ pub fn tune_connection_tracking() {
     }
 }
 
+/// Makes strict reverse path filters route with a packet's mark. They would otherwise expect all packets from another
+/// node's address to a pod on the WireGuard device.
+pub fn use_marks_in_strict_rp_filter() {
+    let links = Path::new("/proc/sys/net/ipv4/conf");
+    let mode = |link: &Path| std::fs::read_to_string(link.join("rp_filter")).unwrap_or_default();
+    let all = mode(&links.join("all"));
+    for link in std::fs::read_dir(links).into_iter().flatten().flatten() {
+        // The kernel uses the higher of the two values.
+        let is_strict = mode(&link.path()).trim().max(all.trim()) == "1";
+        if is_strict && link.file_name() != "all" && link.file_name() != "default" {
+            // The link may have been deleted since it was listed.
+            let _ = set(&format!("net/ipv4/conf/{}/src_valid_mark", link.file_name().display()), "1");
+        }
+    }
+}
+
 /// Enables IPv6 on a link of ours, with static addresses that are usable at once.
 ///
 /// # Errors

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 
 use super::RouteOptions;
 use crate::Error;
-use crate::network::{IpFamily, routes::tunnel_name};
+use crate::network::IpFamily;
+use crate::network::routes::{tunnel_name, wireguard_name};
 use crate::nft::kept::{Contents, Element, KeptTable};
 use crate::nft::{NftFamily, vxlan_network};
 
@@ -74,6 +75,7 @@ fn frame(options: &RouteOptions) -> String {
     let (bridge, cluster, port) = (&options.bridge, options.ground.cluster, options.ground.port);
     let NftFamily { family, ip, address, .. } = NftFamily::of(cluster.family());
     let tunnel = tunnel_name(bridge, *family);
+    let wireguard = wireguard_name(bridge);
     let extra = options.vxlan_sources.iter().filter(|range| range.family() == *family);
     let extra: String = extra.map(|range| format!("    {ip} saddr {range} accept\n")).collect();
     let (network, mask) = (vxlan_network(options.ground.vni), netmask(*family, cluster.prefix()));
@@ -97,7 +99,7 @@ fn frame(options: &RouteOptions) -> String {
     ct status dnat drop
   }}
   chain foreign {{
-    {ip} saddr & {mask} @checked iifname != @links drop
+    {ip} saddr & {mask} @checked iifname != @links iifname != \"{wireguard}\" drop
   }}
   chain forward {{
     type filter hook forward priority filter - 10; policy accept;

@@ -108,11 +108,7 @@ impl Kernel {
             answer => answer.map_err(|error| failed("look up the route to", &address.to_string(), &error))?,
         };
         let Some(route) = answer else { return Ok((Way::Nowhere, None)) };
-        let source = route.attributes.iter().find_map(|attribute| match attribute {
-            RouteAttribute::PrefSource(address) => ip(address),
-            _ => None,
-        });
-        Ok((self.way_of(links, &route).await?, source))
+        Ok((self.way_of(links, &route).await?, preferred_source(&route)))
     }
 
     async fn way_of(&self, links: &mut Links, route: &RouteMessage) -> Result<Way, Error> {
@@ -377,7 +373,14 @@ fn hop(route: &RouteMessage, device: Option<u32>) -> Option<(Cidr, Hop)> {
     Some((destination_range(route)?, Hop { via: via?, leg }))
 }
 
-fn destination_range(route: &RouteMessage) -> Option<Cidr> {
+pub fn preferred_source(route: &RouteMessage) -> Option<IpAddr> {
+    route.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::PrefSource(address) => ip(address),
+        _ => None,
+    })
+}
+
+pub fn destination_range(route: &RouteMessage) -> Option<Cidr> {
     route.attributes.iter().find_map(|attribute| match attribute {
         RouteAttribute::Destination(address) => Cidr::new(ip(address)?, route.header.destination_prefix_length),
         _ => None,

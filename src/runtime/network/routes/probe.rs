@@ -22,7 +22,7 @@ use crate::nft::NftFamily;
 use crate::nft::kept::KeptTable;
 
 /// The first bytes of a probe's payload.
-const MAGIC: [u8; 4] = *b"shpr";
+pub const MAGIC: [u8; 4] = *b"shpr";
 /// Bytes of the ICMP message: header, magic, path with padding, nonce.
 const ICMP_LENGTH: u8 = 24;
 const HOP_LIMIT: u8 = 64;

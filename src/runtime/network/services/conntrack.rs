@@ -13,21 +13,31 @@ use crate::Error;
 use crate::nft::netfilter::{FAMILY, HEADER, NESTED, REQUEST, message, open, with_header};
 
 /// Of `linux/netfilter/nfnetlink_conntrack.h` and `linux/netlink.h`.
+const NEW: u16 = 1 << 8;
 const GET: u16 = (1 << 8) | 1;
 const DELETE: u16 = (1 << 8) | 2;
 const DUMP: u16 = 0x300;
+const CREATE_EXCLUSIVE: u16 = 0x600;
 const DONE: u16 = 3;
 const ERROR: u16 = 2;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const STATUS: u16 = 3;
 const PROTOCOL_STATE: u16 = 4;
+const SOURCE_NAT: u16 = 6;
+const TIMEOUT: u16 = 7;
+const MARK: u16 = 8;
 const ID: u16 = 12;
+const DESTINATION_NAT: u16 = 13;
+const ZONE: u16 = 18;
+const LABELS: u16 = 22;
 const STATUS_MASK: u16 = 26;
 /// `IPS_SEEN_REPLY` and `IPS_DST_NAT`.
 const ANSWERED_AND_TRANSLATED: u32 = 0x22;
 /// `IPS_DST_NAT`.
 const TRANSLATED: u32 = 0x20;
+/// `IPS_SRC_NAT`.
+const SOURCE_TRANSLATED: u32 = 0x10;
 /// `TCP_CONNTRACK_CLOSE_WAIT`, the last state in which one side can still send.
 const LAST_OPEN_STATE: u8 = 5;
 /// Most messages of one answer; the kernel keeps no more connections than that by default.
@@ -147,6 +157,47 @@ pub fn forget(gone: &BTreeSet<RemovedBackend>) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Lets masqueraded connections to the selected addresses survive a change of their route. Blocks.
+///
+/// The kernel deletes such an entry when its output link changes (`nf_nat_oif_changed`). An entry that was created
+/// through netlink has no link, so each one is replaced with a copy.
+pub fn pin_sources(is_selected: &dyn Fn(IpAddr) -> bool) -> Result<(), Error> {
+    let filter = [STATUS, STATUS_MASK].map(|kind| with_header(kind, &SOURCE_TRANSLATED.to_be_bytes())).concat();
+    let replace_all = |socket: Socket| -> io::Result<()> {
+        let requests = dump(&socket, 0, &filter, &|entry| replacement(entry, is_selected))?;
+        requests.iter().try_for_each(|request| socket.send(request, 0).map(drop))
+    };
+    open().and_then(replace_all).map_err(|error| Error::System(format!("failed to replace conntrack entries: {error}")))
+}
+
+/// The deletion and the creation of an entry in one datagram, so that the process cannot die between them.
+fn replacement(entry: &[u8], is_selected: &dyn Fn(IpAddr) -> bool) -> Option<Vec<u8>> {
+    let status = u32::from_be_bytes(*attribute(entry, STATUS)?.first_chunk()?);
+    let there = tuple(attribute(entry, ORIGINAL)?)?;
+    let back = tuple(attribute(entry, REPLY)?)?;
+    if status & SOURCE_TRANSLATED == 0 || attribute(entry, ZONE).is_some() || !is_selected(back.from.0) {
+        return None;
+    }
+    let copy = |kind: u16| attribute(entry, kind & !NESTED).map(|value| with_header(kind, value)).unwrap_or_default();
+    let nested = |kind: u16, parts: &[Vec<u8>]| with_header(kind | NESTED, &parts.concat());
+    let port = |kind: u16, port: u16| with_header(kind, &port.to_be_bytes());
+    let address = |v4: u16, v6: u16, address: IpAddr| match address {
+        IpAddr::V4(address) => with_header(v4, &address.octets()),
+        IpAddr::V6(address) => with_header(v6, &address.octets()),
+    };
+    let mut created = [ORIGINAL | NESTED, STATUS, TIMEOUT, PROTOCOL_STATE | NESTED, MARK, LABELS].map(copy).concat();
+    // The kernel expects the reply tuple before translation.
+    let addresses = nested(1, &[address(1, 3, there.to.0), address(2, 4, there.from.0)]);
+    let ports = nested(2, &[with_header(1, &[there.protocol]), port(2, there.to.1), port(3, there.from.1)]);
+    created.extend(nested(REPLY, &[addresses, ports]));
+    for (kind, to) in [(SOURCE_NAT, back.to), (DESTINATION_NAT, back.from)] {
+        created.extend(nested(kind, &[address(1, 4, to.0), nested(3, &[port(1, to.1), port(2, to.1)])]));
+    }
+    let family = u8::try_from(if there.to.0.is_ipv4() { nix::libc::AF_INET } else { nix::libc::AF_INET6 }).ok()?;
+    let deletion = message(DELETE, REQUEST, family, &[ORIGINAL | NESTED, ID].map(copy).concat());
+    Some([deletion, message(NEW, REQUEST | CREATE_EXCLUSIVE, family, &created)].concat())
 }
 
 /// The attributes, as they came, that name the connections to forget.

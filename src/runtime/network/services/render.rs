@@ -168,7 +168,7 @@ fn postrouting(text: &mut String, options: &ServiceOptions) {
     hook(text, "postrouting", "nat hook postrouting priority srcnat", |text, family| {
         let NftFamily { suffix, ip, .. } = family;
         let from = cluster.of(family.family).map_or(String::new(), |cluster| format!("{ip} saddr != {cluster} "));
-        let label = label(options);
+        let label = connection_label(&options.table);
         let _ =
             writeln!(text, "    meta nfproto ipv{suffix} ct label {label} oifname != \"{bridge}\" {from}masquerade");
     });
@@ -207,9 +207,8 @@ fn ends(text: &mut String, family: &NftFamily, options: &ServiceOptions, own: bo
 
 /// What connections bear that this table has led: there may be others on the machine. A number that follows from the table's name
 /// (FNV-1a), of the 128 that there are.
-fn label(options: &ServiceOptions) -> u32 {
-    let bytes = options.table.bytes();
-    bytes.fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)) % 128
+pub fn connection_label(table: &str) -> u32 {
+    table.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)) % 128
 }
 
 /// A front as part of a key, and what its sets are called.
@@ -316,7 +315,8 @@ pub fn definitions(options: &ServiceOptions, front: &Frontend, lead: &Backends) 
     if count == 0 {
         return BTreeMap::new();
     }
-    let dnat = format!("ct label set {}\nmeta l4proto {} dnat {ip} to", label(options), place.protocol);
+    let dnat =
+        format!("ct label set {}\nmeta l4proto {} dnat {ip} to", connection_label(&options.table), place.protocol);
     let key = if place.port.is_empty() { format!("{ip} daddr . ") } else { String::new() };
     let rules = format!("{dnat} {key}meta l4proto . th dport . numgen random mod {count} map @{}", place.targets());
     let choose = place.chain(count);
