@@ -17,10 +17,13 @@ overrides:
   deb: { depends: [nftables (>= 1.0.0)] }
   rpm: { depends: [nftables >= 1.0.0] }
 recommends: [ca-certificates, kmod]
+# For network.encryption on a kernel without WireGuard.
+suggests: [wireguard-go]
 umask: 0o022
 contents:
   - { src: root/bin/shoal, dst: /usr/bin/shoal }
   - { src: root/lib/systemd/system/shoal.service, dst: /usr/lib/systemd/system/shoal.service }
+  - { src: packaging/networkmanager.conf, dst: /usr/lib/NetworkManager/conf.d/90-shoal.conf, file_info: { mode: 0o644 } }
   - { dst: /etc/shoal, type: dir }
   - { src: root/etc/shoal/config.toml, dst: /etc/shoal/config.toml, type: "config|noreplace" }
   - { src: root/share/man/man1/*, dst: /usr/share/man/man1/ }
@@ -28,7 +31,9 @@ contents:
   - { src: root/share/fish/vendor_completions.d/shoal.fish, dst: /usr/share/fish/vendor_completions.d/shoal.fish }
   - { src: root/share/zsh/site-functions/_shoal, dst: /usr/share/zsh/vendor-completions/_shoal, packager: deb }
   - { src: root/share/zsh/site-functions/_shoal, dst: /usr/share/zsh/site-functions/_shoal, packager: rpm }
-  # rpm removes only the directories that a package owns, and these shells may not be installed.
+  # rpm removes only the directories that a package owns, and these programs may not be installed.
+  - { dst: /usr/lib/NetworkManager, type: dir, packager: rpm }
+  - { dst: /usr/lib/NetworkManager/conf.d, type: dir, packager: rpm }
   - { dst: /usr/share/bash-completion, type: dir, packager: rpm }
   - { dst: /usr/share/bash-completion/completions, type: dir, packager: rpm }
   - { dst: /usr/share/fish, type: dir, packager: rpm }
