@@ -20,12 +20,12 @@ use http_body_util::{BodyExt as _, Collected, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::ServerName;
 use tokio::sync::Semaphore;
 use tower::Service;
 
+use super::dial::TcpDialer;
 use super::endpoints::{EndpointResolver, ResolveError, ServicePort};
 use super::tls::{TlsError, TlsSettings};
 use crate::request::body::{self, Body};
@@ -102,9 +102,7 @@ impl HttpsClient {
         let authority = destination.authority()?;
         let host = authority.host().trim_start_matches('[').trim_end_matches(']');
         let server_name = ServerName::try_from(host.to_owned()).map_err(invalid_destination)?;
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
+        let tcp = TcpDialer::new(matches!(destination, Destination::Service { .. }));
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls.to_config()?)
             .https_only()
@@ -199,10 +197,10 @@ impl Destination {
 
 /// Applies [`CONNECT_TIMEOUT`].
 #[derive(Clone)]
-struct Connector(HttpsConnector<HttpConnector>);
+struct Connector(HttpsConnector<TcpDialer>);
 
 impl Service<Uri> for Connector {
-    type Response = <HttpsConnector<HttpConnector> as Service<Uri>>::Response;
+    type Response = <HttpsConnector<TcpDialer> as Service<Uri>>::Response;
     type Error = Box<dyn Error + Send + Sync>;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 

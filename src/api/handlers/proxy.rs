@@ -18,10 +18,11 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use super::streams::OpenStreams;
-use crate::client::{EndpointResolver, ReadyEndpoint, ResolveError, ServerTrust, ServicePort, TlsSettings};
+use crate::client::{
+    EndpointResolver, ReadyEndpoint, ResolveError, ServerTrust, ServicePort, TlsSettings, connect_endpoint,
+};
 use crate::request::body::{self, Body};
 use crate::request::incoming::Incoming;
 use crate::request::route::RequestTarget;
@@ -88,7 +89,7 @@ trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<C: AsyncRead + AsyncWrite + Send + Unpin> Connection for C {}
 
 async fn connect(address: SocketAddr, is_tls: bool) -> io::Result<Box<dyn Connection>> {
-    let stream = TcpStream::connect(address).await?;
+    let stream = connect_endpoint(address).await?;
     if !is_tls {
         return Ok(Box::new(stream));
     }
