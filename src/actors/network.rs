@@ -6,11 +6,13 @@
 pub mod api_address;
 pub mod applied;
 pub mod drain;
+pub mod encryption;
 pub mod hold;
 pub mod host;
 pub mod ingress;
 pub mod policies;
 pub mod services;
+pub mod tunnel_reports;
 
 use std::time::Duration;
 

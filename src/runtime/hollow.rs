@@ -15,6 +15,7 @@ pub mod machine;
 mod network;
 mod routes;
 mod services;
+mod wireguard;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,6 +35,7 @@ pub use machine::{HollowMachine, MachineOptions};
 pub use network::HollowNetwork;
 pub use routes::HollowRoutes;
 pub use services::HollowServices;
+pub use wireguard::{HollowTunnelState, HollowTunnels};
 
 /// The [`ContainerRuntime`] over a [`Machine`].
 pub struct Hollow {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ractor::ActorProcessingErr;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::service::Service as Task;
@@ -33,6 +33,25 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// While news keep coming the pause doubles, up to so many times as long.
 const PAUSE_GROWS_TO: u32 = 8;
 
+/// The state of the unencrypted routes, which this task shares with the task `encryption`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlainRoutes {
+    /// Encryption is required, so there are no routes, no VXLAN device and no probes.
+    Withdrawn,
+    /// This task sets `Installed` after its next pass.
+    Requested,
+    Installed,
+}
+
+impl PlainRoutes {
+    /// Records that the routes are installed, unless they were withdrawn in the meantime.
+    pub fn confirm(&mut self) {
+        if *self == Self::Requested {
+            *self = Self::Installed;
+        }
+    }
+}
+
 /// What keeping routes takes.
 #[derive(Clone)]
 pub struct Neighbours {
@@ -44,6 +63,8 @@ pub struct Neighbours {
     pub cache: Arc<ObjectCache>,
     /// The kernel, for each family that this node makes routes for.
     pub routes: Vec<(IpFamily, Arc<dyn PodRoutes>)>,
+    /// Whether those routes are wanted.
+    pub plain: watch::Sender<PlainRoutes>,
     /// Probes the routes and reports failures.
     pub unreachable: UnreachablePods,
 }
@@ -79,9 +100,10 @@ impl Neighbours {
         let inbox = self.cache.subscribe(Follows::Resources(&[id::NODES]), move || wake.notify_one());
         let (mut members, mut set, mut compare_at, mut stretch) = (self.mesh.view(), None, Instant::now(), 0);
         let (hasher, mut digest) = (RandomState::new(), None);
+        let mut plain = self.plain.subscribe();
         loop {
             inbox.take();
-            let known = RoutesInput::of(&members.borrow_and_update(), &self.cache);
+            let known = RoutesInput::of(&members.borrow_and_update(), &self.cache, *plain.borrow_and_update());
             let is_news = set.as_ref().is_none_or(|set| !known.is_same(set));
             let is_due = compare_at <= Instant::now();
             if is_news || is_due {
@@ -94,6 +116,9 @@ impl Neighbours {
                     compare_at = Instant::now() + COMPARE_EVERY.max(COMPARE_EACH * count);
                 }
                 drop((peers, addresses));
+                if known.is_filled && known.plain == PlainRoutes::Requested {
+                    self.plain.send_modify(PlainRoutes::confirm);
+                }
                 set = Some(known);
                 stretch = (stretch * 2).clamp(1, PAUSE_GROWS_TO);
                 sleep(PAUSE * count.min(1000) * stretch).await;
@@ -104,6 +129,7 @@ impl Neighbours {
                 biased;
                 ended = members.changed() => ended.map_err(|_| "the mesh has stopped")?,
                 () = changed.notified() => {}
+                _ = plain.changed() => {}
                 () = sleep_until(compare_at) => {}
             }
             if calm_since.elapsed() > PAUSE * u32::try_from(known.nodes.count().min(1000)).unwrap_or(0) {
@@ -115,6 +141,9 @@ impl Neighbours {
     /// For each family. Until the objects are here, nothing says that a route is no longer wanted.
     fn peers(&self, known: &RoutesInput) -> Vec<Vec<PeerRoute>> {
         let families = self.routes.iter().filter(|_| known.is_filled && known.nodes.count() > 0);
+        if known.plain == PlainRoutes::Withdrawn {
+            return families.map(|_| Vec::new()).collect();
+        }
         families.map(|(family, _)| peers(&self.me, *family, &known.left, &known.nodes)).collect()
     }
 
@@ -138,16 +167,18 @@ struct RoutesInput {
     is_filled: bool,
     nodes: Arc<NodeDirectory>,
     left: Vec<NodeId>,
+    plain: PlainRoutes,
 }
 
 impl RoutesInput {
-    fn of(view: &View, cache: &ObjectCache) -> Self {
+    fn of(view: &View, cache: &ObjectCache, plain: PlainRoutes) -> Self {
         let left = view.members.values().filter(|one| one.life == Life::Left).map(|one| one.node.clone());
-        Self { is_filled: cache.is_filled(), nodes: Arc::clone(cache.snapshot().nodes()), left: left.collect() }
+        Self { is_filled: cache.is_filled(), nodes: Arc::clone(cache.snapshot().nodes()), left: left.collect(), plain }
     }
 
     fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.nodes, &other.nodes) && (self.is_filled, &self.left) == (other.is_filled, &other.left)
+        Arc::ptr_eq(&self.nodes, &other.nodes)
+            && (self.is_filled, &self.left, self.plain) == (other.is_filled, &other.left, other.plain)
     }
 }
 

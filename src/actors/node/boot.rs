@@ -27,6 +27,7 @@ use super::{Node, NodeParts, joining, rejoin, remembered};
 use crate::control::guard::ControllerGuard;
 use crate::agent::ImagePuller;
 use crate::agent::parts::NodeSettings as AgentSettings;
+use crate::network::encryption::guard_at_start;
 use crate::network::policies::GuardedNetwork;
 use crate::passthrough::PassThrough;
 use crate::service::Service as Task;
@@ -150,6 +151,9 @@ pub enum Error {
     /// The first node lacks WireGuard. No cluster was founded.
     #[error("network.encryption is \"wireguard\", but this node cannot encrypt: {0}")]
     CannotEncrypt(String),
+    /// Pods would send plain text, so none was started.
+    #[error("failed to block unencrypted pod traffic, as network.encryption requires")]
+    PlainTextGuard(#[source] runtime::Error),
     /// Actors.
     #[error("failed to start the node's components")]
     Spawn(#[from] ractor::SpawnErr),
@@ -165,10 +169,7 @@ pub fn start<'a>(settings: &'a NodeSettings, restarts: &'a Restarts) -> BoxFutur
 
 async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node, Error> {
     let world = world();
-    // The first write needs the shapes of all types: compiled while the disk and the machine answer.
-    if Remembered::load(&settings.data)?.map_or(settings.mesh.join.is_empty(), |known| known.raft_id != WORKER) {
-        drop(spawn_blocking(|| schema::knows("")));
-    }
+    precompile_schemas(settings)?;
     let access = access::AccessFiles::load(settings).map_err(Error::AccessFile)?;
     let (layers, mut place) = StartSettings::with_membership(settings, &world).await?;
     let settings = &layers.settings;
@@ -183,6 +184,8 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
     catch_up::at_start(&store, &body.mesh, &place, settings, &world).await?;
     let layers = layers.refreshed(&place, &store, &world).await?;
     let settings = &layers.settings;
+    // Encryption may have been turned on while this node was down.
+    let plain = guard_at_start(&*ground.tunnels, settings.network.wireguard.is_enabled, &world).await;
     let link = platform::floating_link(settings)?;
     children.extend(Renumbering::child(settings, &place, &store, &body.mesh, restarts, &world));
     let guards = Arc::new(OnceLock::new());
@@ -194,6 +197,8 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
         place: &place,
         world: world.clone(),
         routes: ground.routes.clone(),
+        plain: tokio::sync::watch::Sender::new(plain.map_err(Error::PlainTextGuard)?),
+        tunnels: ground.tunnels.clone(),
         network: ground.network.clone(),
         services: ground.services.clone(),
         balancer: ground.balancer.clone(),
@@ -221,6 +226,14 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
         children
     });
     Ok(node.await?)
+}
+
+/// A replica's first write needs the schemas of all types. They are compiled while the start waits for the disk.
+fn precompile_schemas(settings: &NodeSettings) -> Result<(), Error> {
+    if Remembered::load(&settings.data)?.map_or(settings.mesh.join.is_empty(), |known| known.raft_id != WORKER) {
+        drop(spawn_blocking(|| schema::knows("")));
+    }
+    Ok(())
 }
 
 fn parts(

@@ -52,7 +52,9 @@ impl UnreachablePods {
             let mut peers = unreachable.borrow().clone();
             reported.retain(|node| peers.contains_key(node));
             let nodes = Arc::clone(self.cache.snapshot().nodes());
-            peers.retain(|node, _| !reported.contains(node) && nodes.get(node).is_some_and(|entry| entry.ready));
+            // While encryption is being turned on or off, a peer may drop these probes on purpose.
+            let should_answer = |node: &str| nodes.get(node).is_some_and(|entry| entry.ready && entry.tunnel.is_none());
+            peers.retain(|node, _| !reported.contains(node) && should_answer(node));
             for path in [PeerPath::Direct, PeerPath::Tunnel] {
                 let names: Vec<&str> = peers.iter().filter(|(_, its)| **its == path).map(|(node, _)| &**node).collect();
                 if !names.is_empty() && self.warn(message(&names, path, self.vxlan_port)).await {
@@ -84,6 +86,7 @@ fn message(nodes: &[&str], path: PeerPath, port: u16) -> String {
         PeerPath::Tunnel => ("VXLAN", "use the same network.routing and network.vxlan_port on all nodes, and open"),
     };
     format!(
-        "the pod network of node {names} does not answer probes over {route}; {cure} UDP port {port} between the nodes"
+        "the pod network of node {names} does not answer probes over {route}; {cure} UDP port {port} between the nodes. \
+         If a node is behind NAT, run `shoal config set network.encryption wireguard`"
     )
 }

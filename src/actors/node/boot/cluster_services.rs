@@ -26,7 +26,7 @@ use crate::cluster::feed::server::FeedServer;
 use crate::cluster::keys::repair::KeyRepair;
 use crate::cluster::keys::KeyRing;
 use crate::cluster::members::Members;
-use crate::cluster::neighbours::{Neighbours, UnreachablePods};
+use crate::cluster::neighbours::{Neighbours, PlainRoutes, UnreachablePods};
 use crate::cluster::quorum::Quorum;
 use crate::cluster::quorum_controller::{KeyHolders, QuorumController};
 use crate::cluster::recovery::Recovery;
@@ -66,6 +66,10 @@ pub struct ClusterServices<'a> {
     pub world: World,
     /// The kernel's routes.
     pub routes: Vec<(shoal_model::IpFamily, Arc<dyn PodRoutes>)>,
+    /// Whether those routes are wanted.
+    pub plain: tokio::sync::watch::Sender<PlainRoutes>,
+    /// The WireGuard device and its routes.
+    pub tunnels: Arc<dyn shoal_runtime::network::wireguard::Tunnels>,
     /// The pod network.
     pub network: Arc<dyn shoal_runtime::PodNetwork>,
     /// The kernel's rules for services.
@@ -264,10 +268,11 @@ impl ClusterServices<'_> {
             mesh: body.mesh.clone(),
             cache: core.cache.clone(),
             routes: self.routes.clone(),
+            plain: self.plain.clone(),
             unreachable: UnreachablePods {
                 node: self.settings.name.clone(),
                 cache: core.cache.clone(),
-                executor: core.registry.clone(),
+                executor: core.agent.clone(),
                 vxlan_port: self.settings.network.vxlan_port,
             },
         };
@@ -291,7 +296,7 @@ impl ClusterServices<'_> {
             doubted_after: membership::MembershipSettings::default().suspect_after,
         };
         let load = load::child(body.mesh.clone());
-        [neighbours.child(), remember.child()]
+        [neighbours.child(), self.encryption(core, &body.mesh), remember.child()]
             .into_iter()
             // It would overwrite the status of the Nodes that a test creates.
             .chain((!self.settings.api_only).then(|| liveness.child()))
@@ -384,6 +389,7 @@ impl ClusterServices<'_> {
         JoinPolicy {
             network: ClusterNetwork {
                 pod_cidr: String::new(),
+                is_encrypted: self.settings.network.wireguard.is_enabled,
                 service_cidr: facts.service_cidr.clone(),
                 cluster_cidr: facts.cluster_cidr.clone(),
                 cluster_domain: facts.cluster_domain.clone(),

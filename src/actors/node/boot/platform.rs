@@ -13,6 +13,7 @@ use super::Error;
 use super::membership::NodeMembership;
 use crate::agent::ImagePuller;
 use crate::edge_process;
+use crate::network::encryption::guard_at_start;
 use crate::settings::{NodeSettings, RuntimeKind};
 pub use choice::{container_runtime, forget_runtime, runtime_of_pods};
 use shoal_edge::dns::DnsSockets;
@@ -21,7 +22,7 @@ use shoal_runtime::containerd::ContainerdOptions;
 use shoal_runtime::cri::CriOptions;
 use shoal_runtime::embedded::EmbeddedOptions;
 use shoal_runtime::hollow::{
-    Hollow, HollowMachine, HollowNetwork, HollowRoutes, HollowServices, MachineOptions, MemoryLogs,
+    Hollow, HollowMachine, HollowNetwork, HollowRoutes, HollowServices, HollowTunnels, MachineOptions, MemoryLogs,
 };
 use shoal_runtime::images::registry::Registries;
 use shoal_runtime::images::toolbox;
@@ -33,6 +34,7 @@ use shoal_runtime::network::bridge::{ApiAddress, BridgeNetwork, NetworkOptions};
 use shoal_runtime::network::policies::{KernelPolicies, PolicyRules};
 use shoal_runtime::network::routes::{KernelRoutes, PodRoutes};
 use shoal_runtime::network::services::{KernelServices, ServiceRules};
+use shoal_runtime::network::wireguard::{HostTunnels, TunnelOptions, Tunnels};
 use shoal_runtime::probe::{HollowProber, NetProber, Prober};
 use shoal_runtime::volume::{DiskVolumes, HollowVolumes, Volumes};
 use shoal_runtime::{ContainerRuntime, PodNetwork, machine, mounts};
@@ -58,6 +60,8 @@ pub struct Platform {
     pub dns: Mutex<Option<DnsSockets>>,
     /// Ways to the pods of other nodes.
     pub routes: Vec<(IpFamily, Arc<dyn PodRoutes>)>,
+    /// The WireGuard device and its routes.
+    pub tunnels: Arc<dyn Tunnels>,
     /// Where services lead.
     pub services: Arc<dyn ServiceRules>,
     /// Volumes and files of pods.
@@ -73,6 +77,8 @@ pub struct Platform {
 /// # Errors
 /// Where the runtime does not answer or the kernel refuses.
 pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &World) -> Result<Platform, Error> {
+    let tunnels = tunnels(settings, &options);
+    guard_at_start(&*tunnels, settings.network.wireguard.is_enabled, world).await.map_err(Error::PlainTextGuard)?;
     let routes = routes(settings, &options)?;
     if settings.runtime == RuntimeKind::Hollow {
         let options = MachineOptions { node_ip: settings.address, ..MachineOptions::default() };
@@ -81,6 +87,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
             runtime: Hollow::new(machine.clone()),
             network: HollowNetwork::new(machine.clone()),
             routes,
+            tunnels,
             services: Arc::new(HollowServices::default()),
             balancer: None,
             policies: None,
@@ -107,6 +114,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
     runtime.use_network(Arc::clone(&network));
     Ok(Platform {
         routes,
+        tunnels,
         services,
         balancer: Some(Arc::new(balancer)),
         policies: Some(Arc::new(KernelPolicies::new(&options, Some(dns.address)))),
@@ -117,6 +125,18 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
         prober: NetProber::new()?,
         logs: log_source(settings),
     })
+}
+
+fn tunnels(settings: &NodeSettings, network: &NetworkOptions) -> Arc<dyn Tunnels> {
+    if settings.runtime == RuntimeKind::Hollow {
+        return Arc::new(HollowTunnels::new(Box::new(|_| true)));
+    }
+    Arc::new(HostTunnels::new(TunnelOptions {
+        network: network.clone(),
+        data: settings.data.clone(),
+        cgroup: std::path::Path::new(&cgroup_root(settings)).join("wireguard"),
+        port: settings.network.wireguard.port,
+    }))
 }
 
 fn copy_settings(settings: &NodeSettings) -> shoal_runtime::volume::CopySettings {

@@ -10,11 +10,13 @@ use crate::edge_probe::{EdgeProbe, NoEdge};
 use crate::edge_process::{DnsProbe, EdgeHandle, EdgeLauncher, EdgeSupervisor, binary_identity};
 use crate::network::applied::AppliedRules;
 use crate::network::drain::{RulesOfNode, ServiceExit, ServiceRulesReached};
+use crate::network::encryption::{PodEncryption, TunnelDriver, TunnelSources};
 use crate::network::hold::{ConnectionHolder, HoldServices};
 use crate::network::host::HostChecks;
 use crate::network::ingress::IngressNode;
 use crate::network::policies::{Guards, PolicyNetwork};
 use crate::network::services::{BUCKETS, ServiceNetwork};
+use crate::network::tunnel_reports;
 use crate::node::Core;
 use crate::node::boot::platform::cgroup_root;
 use crate::settings::RuntimeKind;
@@ -38,6 +40,24 @@ impl ClusterServices<'_> {
         }
         let family = self.place.cluster_cidr.primary().family();
         Arc::new(DnsProbe { cache: core.cache.clone(), family, entropy: self.world.entropy.clone() })
+    }
+
+    /// The task that keeps the WireGuard tunnels.
+    pub(super) fn encryption(&self, core: &Core, mesh: &Mesh) -> Child {
+        let driver = TunnelDriver {
+            node: self.settings.name.clone(),
+            cluster_cidr: self.place.cluster_cidr,
+            pod_cidr: self.place.pod_cidr,
+            port: self.settings.network.wireguard.port,
+            tunnels: self.tunnels.clone(),
+            plain: self.plain.clone(),
+            reports: tunnel_reports::serve(mesh, &core.service.metrics, &core.node_metrics),
+            world: self.world.clone(),
+        };
+        let store = core.registry.store().clone();
+        let sources =
+            TunnelSources { live: self.settings.live(), store, cache: core.cache.clone(), mesh: mesh.clone() };
+        PodEncryption { driver, sources, agent: core.agent.clone() }.child()
     }
 
     /// The task that runs the edge process, and those that report what it finds.
