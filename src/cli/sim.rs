@@ -14,6 +14,7 @@ use shoal_sim::autoscaling;
 use shoal_sim::cluster::run::{self as cluster, ClusterOptions};
 use shoal_sim::controllers::{self, faults};
 use shoal_sim::devices;
+use shoal_sim::encryption;
 use shoal_sim::gossip;
 use shoal_sim::mesh::run::{self as mesh, MeshOptions};
 use shoal_sim::outages::{self, OutageScenario};
@@ -47,6 +48,7 @@ pub fn run(flags: &SimFlags) -> Result<ExitCode, Failure> {
         Scenario::Undo => run_undo(flags, seed),
         Scenario::Move => run_move(flags, seed),
         Scenario::Images => run_images(flags, seed),
+        Scenario::Encryption => run_encryption(flags, seed),
         Scenario::Gossip => run_gossip(flags, seed),
         Scenario::Large => run_large(flags, seed),
     }
@@ -70,6 +72,7 @@ fn list_mutants(scenario: Scenario) {
         Scenario::Upgrade => return shoal_sim::upgrade::faults::ALL.iter().for_each(|name| println!("{name}")),
         Scenario::Move => return shoal_sim::volume_move::faults::ALL.iter().for_each(|name| println!("{name}")),
         Scenario::Images => return pushed_images::PLANTED_FAULTS.iter().for_each(|name| println!("{name}")),
+        Scenario::Encryption => return encryption::PLANTED_FAULTS.iter().for_each(|name| println!("{name}")),
         Scenario::Cluster => CLUSTER_MUTANTS,
         Scenario::Nodes => NODE_MUTANTS,
         Scenario::Workers => WORKER_MUTANTS,
@@ -153,6 +156,14 @@ fn run_images(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
     keep(flags.trace.as_deref(), trace)?;
     let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario images"))?;
     println!("seed {seed}: images, {summary}; all invariants hold");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn run_encryption(flags: &SimFlags, seed: u64) -> Result<ExitCode, Failure> {
+    let (outcome, trace) = encryption::run(seed);
+    keep(flags.trace.as_deref(), trace)?;
+    let summary = outcome.map_err(|breach| failure(seed, &breach.what, &breach.tail, "--scenario encryption"))?;
+    println!("seed {seed}: encryption, {summary}; all invariants hold");
     Ok(ExitCode::SUCCESS)
 }
 

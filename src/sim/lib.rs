@@ -10,6 +10,7 @@ pub mod clock;
 pub mod cluster;
 pub mod controllers;
 pub mod devices;
+pub mod encryption;
 pub mod gossip;
 pub mod history;
 pub mod holdings;

@@ -37,6 +37,8 @@ pub enum Scenario {
     Move,
     /// The repair and collection of pushed images on modelled nodes
     Images,
+    /// The WireGuard tunnels of five nodes: switches, key rotations, crashes and partitions
+    Encryption,
     /// SWIM membership only; very fast
     Gossip,
     /// Like gossip, with enough workers for bounded views, and scripted faults
