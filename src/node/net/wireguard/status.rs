@@ -24,6 +24,8 @@ pub struct TunnelRoute {
     pub addresses: Vec<IpAddr>,
     /// Whether to send through the tunnel. Always true at the stage `Require`.
     pub is_encrypted: bool,
+    /// Whether the path is direct, its endpoint is one of `addresses`, and neither end shares an address with a node.
+    pub is_at_own_address: bool,
 }
 
 /// The state of the path to one peer.
