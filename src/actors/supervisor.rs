@@ -39,6 +39,20 @@ impl Child {
     pub fn task(name: impl Into<String>, policy: RestartPolicy, make: MakeTask) -> Self {
         Self { name: name.into(), kind: ChildKind::Task(policy, make) }
     }
+
+    /// Delays each start of a task until a future from `wait` has completed. An actor is not delayed.
+    #[must_use]
+    pub fn after(self, wait: impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static) -> Self {
+        let ChildKind::Task(policy, make) = self.kind else { return self };
+        let delayed: MakeTask = Box::new(move || {
+            let (waiting, task) = (wait(), make());
+            Box::pin(async move {
+                waiting.await;
+                task.await
+            })
+        });
+        Self::task(self.name, policy, delayed)
+    }
 }
 
 /// The actor.

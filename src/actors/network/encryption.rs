@@ -20,6 +20,7 @@ use ractor::ActorProcessingErr;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::sleep;
 
+use crate::cluster::neighbours::PlainRoutes;
 use crate::cluster::tunnel_records;
 use crate::executor::Executor;
 use crate::service::Service as Task;
@@ -34,6 +35,8 @@ use shoal_plan::net::wireguard::TunnelRecord;
 const MAX_QUEUED: usize = 1024;
 /// The pause before the same record is written again.
 const PUBLISH_RETRY: Duration = Duration::from_secs(1);
+/// The interval at which a delayed task checks for the routes to other nodes' addresses.
+const ROUTES_POLL: Duration = Duration::from_millis(50);
 
 /// The dependencies of the task.
 #[derive(Clone)]
@@ -48,6 +51,31 @@ impl PodEncryption {
     /// The task as a child of the node's supervisor.
     pub fn child(self) -> Child {
         Task::child("encryption", move || self.clone().run())
+    }
+
+    /// Delays a task that lets traffic flow, until the addresses of the other nodes are routed into the tunnel.
+    /// [`guard_at_start`] covers only pod addresses, because it runs before the directory is known.
+    pub fn delay(&self, child: Child) -> Child {
+        let this = self.clone();
+        child.after(move || {
+            let this = this.clone();
+            Box::pin(async move {
+                while this.lacks_node_routes() {
+                    sleep(ROUTES_POLL).await;
+                }
+            })
+        })
+    }
+
+    /// The driver reports peers only after it has tried to route them, so a broken device delays nothing for long.
+    fn lacks_node_routes(&self) -> bool {
+        if *self.driver.plain.borrow() != PlainRoutes::Withdrawn || !self.driver.reports.borrow().peers.is_empty() {
+            return false;
+        }
+        let is_filled = self.sources.cache.is_filled();
+        let snapshot = self.sources.cache.snapshot();
+        let mut members = snapshot.nodes().all().filter(|(_, entry)| inputs::is_member(entry));
+        !is_filled || members.any(|(name, _)| **name != *self.driver.node)
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {

@@ -10,12 +10,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::tunnel_records;
 use crate::settings::LiveSettings;
-use crate::settings::sync::stored_overrides;
+use crate::settings::sync::stored_encryption;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_model::NodeId;
 use shoal_plan::Follows;
-use shoal_plan::cluster::encryption::{SETTING, WIREGUARD};
+use shoal_plan::cluster::directory::NodeEntry;
+use shoal_plan::cluster::restore;
 use shoal_plan::net::tunnels::TunnelReport;
 use shoal_plan::net::wireguard::{TunnelNode, TunnelStage};
 use shoal_store::Store;
@@ -107,9 +108,7 @@ impl TunnelSources {
             subscription.take();
             let Lookups { endpoint, is_confirmed } = *lookups.borrow_and_update();
             let mut next = TunnelInputs { endpoint, nodes: self.nodes(), ..self.settings() };
-            // After a start, the live settings can lag behind the store. That must not turn encryption off.
-            next.is_current =
-                is_confirmed && !next.nodes.is_empty() && (next.is_enabled || !self.is_enabled_in_store());
+            next.is_current = is_confirmed && !next.nodes.is_empty() && !self.is_outdated(next.is_enabled);
             let pause = PAUSE_PER_NODE * u32::try_from(next.nodes.len()).unwrap_or(u32::MAX);
             let is_changed = **inputs.borrow() != next;
             if is_changed {
@@ -134,12 +133,8 @@ impl TunnelSources {
         let voters = tunnel_records::voters(&self.store);
         let links = self.mesh.links();
         let mut nodes = Vec::new();
-        for (name, entry) in snapshot.nodes().all() {
+        for (name, entry) in snapshot.nodes().all().filter(|(_, entry)| is_member(entry)) {
             let node = NodeId(Arc::clone(name));
-            // A Node object without addresses has no node process.
-            if entry.addresses.is_empty() {
-                continue;
-            }
             let remote = links.remote(&node).filter(|_| links.is_relayed(&node) == Some(false));
             nodes.push(TunnelNode {
                 name: name.to_string(),
@@ -188,8 +183,13 @@ impl TunnelSources {
         self.settings().is_enabled || reports.borrow().stage != TunnelStage::Off
     }
 
-    fn is_enabled_in_store(&self) -> bool {
-        let stored = stored_overrides(&self.store, &self.mesh.me().0);
-        stored.is_some_and(|values| values.get(SETTING).is_some_and(|value| value == WIREGUARD))
+    /// After a start, the live settings can lag behind the store, and a store that awaits a restore lacks the nodes.
+    fn is_outdated(&self, is_enabled: bool) -> bool {
+        (!is_enabled && stored_encryption(&self.store) == Some(true)) || restore::is_awaited(&self.cache.snapshot())
     }
+}
+
+/// A Node object that a user has created may have no node process.
+pub(super) fn is_member(entry: &NodeEntry) -> bool {
+    entry.has_pod_range() && !entry.addresses.is_empty()
 }

@@ -296,7 +296,7 @@ impl ClusterServices<'_> {
             doubted_after: membership::MembershipSettings::default().suspect_after,
         };
         let load = load::child(body.mesh.clone());
-        [neighbours.child(), self.encryption(core, &body.mesh), remember.child()]
+        [neighbours.child(), remember.child()]
             .into_iter()
             // It would overwrite the status of the Nodes that a test creates.
             .chain((!self.settings.api_only).then(|| liveness.child()))

@@ -43,7 +43,7 @@ impl ClusterServices<'_> {
     }
 
     /// The task that keeps the WireGuard tunnels.
-    pub(super) fn encryption(&self, core: &Core, mesh: &Mesh) -> Child {
+    fn encryption(&self, core: &Core, mesh: &Mesh) -> PodEncryption {
         let driver = TunnelDriver {
             node: self.settings.name.clone(),
             cluster_cidr: self.place.cluster_cidr,
@@ -57,7 +57,7 @@ impl ClusterServices<'_> {
         let store = core.registry.store().clone();
         let sources =
             TunnelSources { live: self.settings.live(), store, cache: core.cache.clone(), mesh: mesh.clone() };
-        PodEncryption { driver, sources, agent: core.agent.clone() }.child()
+        PodEncryption { driver, sources, agent: core.agent.clone() }
     }
 
     /// The task that runs the edge process, and those that report what it finds.
@@ -143,6 +143,8 @@ impl ClusterServices<'_> {
             world: self.world.clone(),
         };
         let edge = sockets.zip(edge).map(|(sockets, edge)| self.edge(core, sockets, edge, identity.clone()));
+        let encryption = self.encryption(core, mesh);
+        let edge = edge.map(|[supervisor, checks, ingress]| [encryption.delay(supervisor), checks, ingress]);
         let policies = self.policies.clone().map(|rules| {
             let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
             let exit = ServiceExit {
@@ -153,10 +155,10 @@ impl ClusterServices<'_> {
                 within: network.drain_wait,
             };
             let _ = self.guards.set(Guards { policies: policies.clone(), exit });
-            policies.child()
+            encryption.delay(policies.child())
         });
         let sleep = crate::sleep::mesh_child(&core.autoscalers, mesh);
-        let children = [services.child(), holder.child()].into_iter().chain(edge.into_iter().flatten());
-        children.chain(policies).chain(sleep).collect()
+        let children = [encryption.delay(services.child()), holder.child(), encryption.child()];
+        children.into_iter().chain(edge.into_iter().flatten()).chain(policies).chain(sleep).collect()
     }
 }
