@@ -17,6 +17,4 @@ pub use record::{MalformedKey, TunnelKey, TunnelNode, TunnelRecord, TunnelStage}
 pub use status::{TunnelPath, TunnelProblem, TunnelRoute, TunnelStatus};
 
 #[cfg(test)]
-mod model;
-#[cfg(test)]
 mod tests;

@@ -356,7 +356,7 @@ impl TunnelEngine {
         self.routes.replace(routes) != self.routes
     }
 
-    /// Returns whether every live peer has just confirmed that it can follow a switch to the next key.
+    /// Returns whether every direct peer has just confirmed that it can follow a switch to the next key.
     fn advance_rotation(&mut self, now: Duration) -> bool {
         self.own.rotating_to = None;
         let published = self.nodes.get(&self.own.name).and_then(|node| node.record.as_ref()?.next_key);
@@ -376,7 +376,8 @@ impl TunnelEngine {
         }
         // A process may have stopped since it confirmed. The limit allows for one round at the rate limit.
         let max_age = Duration::from_secs(3) + self.own.interval / 20;
-        let is_fresh = |peer: &TunnelPeer| !peer.is_live() || peer.confirmed.is_some_and(|(_, at)| now <= at + max_age);
+        let is_fresh =
+            |peer: &TunnelPeer| !peer.depends_on_key() || peer.confirmed.is_some_and(|(_, at)| now <= at + max_age);
         if self.peers.values().all(is_fresh) {
             return true;
         }

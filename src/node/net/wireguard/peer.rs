@@ -15,6 +15,8 @@ use super::status::{TunnelPath, TunnelProblem};
 
 /// Most relays that a node offers.
 pub(super) const MAX_RELAYS: usize = 16;
+/// A node's name is a DNS subdomain.
+const MAX_NAME_BYTES: usize = 253;
 /// The probe interval in a small cluster, and for voters that may have to relay.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_secs(2);
 /// The size of a handshake initiation. A keepalive, which gets no response, is smaller.
@@ -104,6 +106,14 @@ pub(super) struct TunnelPeer {
     next_request: Duration,
 }
 
+impl TunnelMessage {
+    /// Whether a node can have produced a message of this size. The receiver must drop other messages.
+    pub fn is_within_limits(&self) -> bool {
+        let relay = if let TunnelPath::Relay(name) = &self.path { Some(name) } else { None };
+        self.relays.len() <= MAX_RELAYS && self.relays.iter().chain(relay).all(|name| name.len() <= MAX_NAME_BYTES)
+    }
+}
+
 impl TunnelPeer {
     /// `entry` and `path` are what the device already has for the node.
     pub fn new(node: &TunnelNode, record: &TunnelRecord, entry: Option<&DevicePeer>, path: TunnelPath) -> Self {
@@ -181,8 +191,7 @@ impl TunnelPeer {
         self.is_invited = false;
     }
 
-    pub fn on_message(&mut self, own: &OwnState, mut message: TunnelMessage, now: Duration) {
-        message.relays.truncate(MAX_RELAYS);
+    pub fn on_message(&mut self, own: &OwnState, message: TunnelMessage, now: Duration) {
         if Some(message.key) == self.record.next_key {
             self.use_key(message.key);
         }
@@ -345,8 +354,13 @@ impl TunnelPeer {
         !self.node.is_dead || self.is_up()
     }
 
+    /// Whether the path to the peer uses this node's key.
+    pub fn depends_on_key(&self) -> bool {
+        self.is_live() && !self.is_relayed()
+    }
+
     pub fn blocks_rotation(&self, next: TunnelKey) -> bool {
-        self.is_live() && self.confirmed.is_none_or(|(key, _)| key != next)
+        self.depends_on_key() && self.confirmed.is_none_or(|(key, _)| key != next)
     }
 
     /// This node's relays or public endpoint have changed, which matters to a peer without a direct path.

@@ -1,12 +1,14 @@
 //! Tests of the engine, alone and in the model.
 
+mod model;
+
 use std::time::Duration;
 
 use shoal_model::{IpFamily, Timestamp};
 
-use super::model::Uplink::{KeptPorts, NoFirewall, OneToOne, Public, RandomPorts};
-use super::model::{ModelCluster, PORT, Uplink, engine, key, pods};
 use super::*;
+use model::Uplink::{KeptPorts, NoFirewall, OneToOne, Public, RandomPorts};
+use model::{ModelCluster, PORT, Uplink, engine, key, pods};
 
 const SEEDS: u64 = 3;
 /// Nodes 2 and 3 need one of the other two as their relay.
@@ -193,6 +195,16 @@ fn rotation_waits_for_a_stopped_process_but_not_for_a_dead_machine() {
 }
 
 #[test]
+fn rotation_does_not_wait_for_a_relayed_peer() {
+    for mut cluster in settled(&RELAYED) {
+        cluster.hosts[3].is_running = false;
+        cluster.hosts[2].local.next_key = Some(key(12));
+        assert!(cluster.run(10_000) < 500);
+        assert_eq!(cluster.hosts[2].local.key, key(12));
+    }
+}
+
+#[test]
 fn switch_loses_nothing_even_if_it_is_reversed() {
     for seed in 0..SEEDS * 3 {
         let mut cluster = ModelCluster::new(seed, false, &[Public; 4]);
@@ -340,6 +352,15 @@ fn record_is_decoded_only_if_it_is_well_formed() {
     assert_eq!(TunnelRecord::parse(&text.replace('{', r#"{"later":1,"#)), Some(record));
     for malformed in ["{}".to_string(), text.replace('=', "A"), text + &" ".repeat(1024)] {
         assert_eq!(TunnelRecord::parse(&malformed), None);
+    }
+}
+
+#[test]
+fn oversized_message_is_detected() {
+    for (count, length, expected) in [(16, 253, true), (17, 1, false), (1, 254, false)] {
+        let mut value = serde_json::to_value(TunnelMessage::default()).unwrap();
+        value["relays"] = vec!["a".repeat(length); count].into();
+        assert_eq!(serde_json::from_value::<TunnelMessage>(value).unwrap().is_within_limits(), expected);
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use shoal_model::{Cidr, Timestamp};
 
-use super::{
+use crate::net::wireguard::{
     DevicePeer, PeerChange, TunnelEngine, TunnelKey, TunnelLocal, TunnelMessage, TunnelNode, TunnelProbe, TunnelStage,
 };
 
