@@ -18,6 +18,8 @@ use crate::nft::kept::{Contents, Element};
 pub const TUNNEL_MARK: u32 = 0x100;
 /// Marks the packets of a client that has a node's address, but connected outside the tunnel.
 pub const PLAIN_MARK: u32 = 0x400;
+/// Marks a connection that this node has opened through the tunnel. Its replies must return the same way.
+const OPENED_MARK: u32 = 0x400;
 
 /// The rules of one address family.
 pub struct GuardRules<'a> {
@@ -66,13 +68,15 @@ impl GuardRules<'_> {
         contents
     }
 
-    /// The sets, and the choice of the path to a node's address.
+    /// The sets, and the choice of a packet's path.
     fn selection(&self) -> String {
         let NftFamily { ip, address, .. } = NftFamily::of(self.pods.family());
         let cluster = self.options.cluster_of(self.pods);
+        let bridge = &self.options.bridge;
+        let label = connection_label(&self.options.nft_table);
         let (required, switching) = self.stage_prefixes();
         format!(
-            r"  set own {{ type {address}; }}
+            r#"  set own {{ type {address}; }}
   set nodes {{ type {address}; }}
   set verified {{ type {address}; }}
   set encrypted {{ type {address}; flags interval; }}
@@ -91,7 +95,16 @@ impl GuardRules<'_> {
     {switching}{ip} daddr @encrypted goto encrypt
     {required}goto encrypt
   }}
-"
+  # Runs after firewalld's reverse path filter, which must not see the tunnel's mark on a plain packet.
+  chain select_path {{
+    type filter hook prerouting priority filter + 20; policy accept;
+    {switching}{ip} daddr {cluster} {ip} daddr @encrypted goto encrypt
+    {ip} daddr != @nodes accept
+    iifname "{bridge}" goto to_node
+    ct label {label} goto to_node
+    ct mark & {TUNNEL_MARK} != 0 goto to_node
+  }}
+"#
         )
     }
 
@@ -102,7 +115,6 @@ impl GuardRules<'_> {
         let cluster = options.cluster_of(*pods);
         let bridge = &options.bridge;
         let device = wireguard_name(bridge);
-        let label = connection_label(&options.nft_table);
         let icmp = self.icmp();
         let other_marks = !(TUNNEL_MARK | PLAIN_MARK);
         let (required, switching) = self.stage_prefixes();
@@ -135,12 +147,9 @@ impl GuardRules<'_> {
     {switching}meta l4proto @paused ct state new,invalid tcp flags & (syn | ack) != syn drop
     iifname "{device}" goto decrypted
     {switching}{icmp} type echo-request ct mark set ct mark & {other_marks}
+    {required}{ip} saddr @nodes ct direction reply ct mark & {OPENED_MARK} != 0 drop
+    {switching}{ip} saddr {cluster} iifname != "{bridge}" meta mark set meta mark | {PLAIN_MARK}
     {ip} saddr @nodes meta mark set meta mark | {PLAIN_MARK}
-    {switching}{ip} daddr {cluster} {ip} daddr @encrypted goto encrypt
-    {ip} daddr != @nodes accept
-    iifname "{bridge}" goto to_node
-    ct label {label} goto to_node
-    ct mark & {TUNNEL_MARK} != 0 goto to_node
   }}
   # The rules in the host's firewall compare the whole mark.
   chain input {{
@@ -158,16 +167,19 @@ impl GuardRules<'_> {
         let cluster = options.cluster_of(*pods);
         let label = connection_label(&options.nft_table);
         let icmp = self.icmp();
+        let device = wireguard_name(&options.bridge);
         let magic = u32::from_be_bytes(PROBE_MAGIC);
         let socket_marks = PROXY_MARK | ENDPOINT_MARK;
         let own_ports: String = options.own_ports.iter().map(|port| format!(", {port}")).collect();
         let (required, switching) = self.stage_prefixes();
         format!(
-            r"  chain to_node_port {{
+            r#"  chain to_node_port {{
     th sport {{ {port}{own_ports} }} return
     th dport {{ {port}{own_ports} }} return
+    {ip} saddr @own {ip} daddr @verified ct mark set ct mark | {TUNNEL_MARK} return
+    # Another peer may not accept the source address, and only a new connection can get a different one.
     tcp flags & (syn | ack) != syn return
-    ct mark set ct mark | {TUNNEL_MARK}
+    ct state new ct mark set ct mark | {TUNNEL_MARK}
   }}
   chain output {{
     type route hook output priority filter + 20; policy accept;
@@ -177,8 +189,10 @@ impl GuardRules<'_> {
     {switching}{icmp} type {{ echo-request, echo-reply }} @th,64,32 {magic} accept
     {switching}{icmp} type echo-reply {ip} daddr {cluster} ct mark & {TUNNEL_MARK} != 0 goto encrypt
     {switching}{ip} daddr {cluster} {ip} daddr @encrypted goto encrypt
+    # On older kernels, an IPv6 socket keeps its cached route when a policy rule is added.
+    {required}{ip} daddr {cluster} {ip} daddr != {pods} oifname != "{device}" goto encrypt
     {ip} daddr != @nodes accept
-    {required}ct state new meta l4proto {{ tcp, udp, sctp }} th dport 30000-32767 jump to_node_port
+    {required}ct direction original meta l4proto {{ tcp, udp, sctp }} th dport 30000-32767 jump to_node_port
     {ip} saddr {cluster} goto to_node
     meta mark & {socket_marks} != 0 goto to_node
     ct label {label} goto to_node
@@ -186,7 +200,7 @@ impl GuardRules<'_> {
     # An error about a relayed packet quotes its payload.
     ct state invalid {icmp} type != echo-reply goto to_node
   }}
-"
+"#
         )
     }
 
@@ -198,6 +212,8 @@ impl GuardRules<'_> {
         let bridge = &options.bridge;
         let device = wireguard_name(bridge);
         let label = connection_label(&options.nft_table);
+        let own = options.node_addresses.iter().find(|own| pods.family().has(**own) && !own.is_loopback());
+        let own = own.unwrap_or(gateway);
         let (ttl, redirect) = match pods.family() {
             IpFamily::V4 => ("ip ttl", "icmp type redirect"),
             IpFamily::V6 => ("ip6 hoplimit", "icmpv6 type nd-redirect"),
@@ -205,10 +221,11 @@ impl GuardRules<'_> {
         let other_marks = !(TUNNEL_MARK | PLAIN_MARK);
         let (required, switching) = self.stage_prefixes();
         format!(
-            r#"  # Every peer accepts the bridge's address, and routes replies to it into the tunnel even without nftables.
+            r#"  # Every peer accepts the bridge's address. Between nodes, only the node's address also works after the switch to off.
   chain tunnel_source {{
     {ip} saddr {pods} {ip} daddr {cluster} accept
-    {ip} saddr @own {ip} daddr @verified ct status ! dnat accept
+    {required}ct mark set ct mark | {OPENED_MARK}
+    {ip} daddr @verified snat to {own}
     snat to {gateway}
   }}
   chain translate {{

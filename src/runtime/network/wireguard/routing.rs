@@ -137,6 +137,9 @@ impl TunnelRoutes {
         // Allowed IPs check the source. The two ends of a pair do not start to encrypt at the same moment.
         sysctl::set(&format!("net/ipv4/conf/{name}/rp_filter"), "2")?;
         sysctl::set(&format!("net/ipv4/conf/{name}/src_valid_mark"), "1")?;
+        // A redirect quotes the relayed packet. A link sends them if either value is set, so other links keep their own.
+        sysctl::set(&format!("net/ipv4/conf/{name}/send_redirects"), "0")?;
+        sysctl::set("net/ipv4/conf/all/send_redirects", "0")?;
         let addresses: Vec<IpAddr> = self.options.pod_cidr.iter().map(probe_address).collect();
         for address in addresses {
             link::give_address(host, &name, index, address, Cidr::single(address).prefix()).await?;
@@ -230,7 +233,7 @@ impl FamilyState {
     }
 }
 
-/// The whole cluster range is routed, so the pods of an unknown node are never reached in plain text.
+/// All of the cluster range but `pods` is routed, so the pods of an unknown node are never reached in plain text.
 fn wanted_routes(
     pods: Cidr,
     cluster: Cidr,
@@ -241,9 +244,14 @@ fn wanted_routes(
         Some(peers) => node_addresses(peers, pods.family()).into_iter().map(Cidr::single).collect(),
         None => found.iter().filter(|(kind, _)| *kind == RouteKind::Blackhole).map(|(_, range)| *range).collect(),
     };
-    ranges.push(cluster);
+    // A `throw` route for the node's own range would be shorter, but fails firewalld's IPv6 reverse path filter.
+    for outer in (cluster.prefix()..pods.prefix()).filter_map(|prefix| Cidr::new(pods.network(), prefix)) {
+        let halves = [outer.network(), outer.last()].map(|address| Cidr::new(address, outer.prefix() + 1));
+        ranges.extend(halves.into_iter().flatten());
+    }
+    ranges.retain(|range| !range.overlaps(pods));
     let routes = ranges.into_iter().flat_map(|range| [(RouteKind::Device, range), (RouteKind::Blackhole, range)]);
-    routes.chain([(RouteKind::Throw, pods)]).collect_tree()
+    routes.collect_tree()
 }
 
 fn node_addresses(peers: &[TunnelRoute], family: IpFamily) -> Vec<IpAddr> {

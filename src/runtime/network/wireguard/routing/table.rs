@@ -32,10 +32,8 @@ const LOCAL_TABLE: u32 = 255;
 /// The action of a route. The value is its metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RouteKind {
-    /// Continues with the next rule.
-    Throw = 1,
-    Device = 2,
-    Blackhole = 3,
+    Device = 1,
+    Blackhole = 2,
 }
 
 pub struct TunnelTable<'a> {
@@ -60,7 +58,6 @@ impl<'a> TunnelTable<'a> {
         let own = all.iter().filter(|route| route.attributes.contains(&RouteAttribute::Table(self.id)));
         let keys = own.filter_map(|route| {
             let kind = match route.header.kind {
-                RouteType::Throw => RouteKind::Throw,
                 RouteType::BlackHole => RouteKind::Blackhole,
                 // An IPv6 route loses its source if the bridge is deleted, and must then be replaced.
                 _ => preferred_source(route).map(|_| RouteKind::Device)?,
@@ -106,10 +103,12 @@ impl<'a> TunnelTable<'a> {
 
     /// The attributes of the rules for a stage, by priority. A priority identifies its rule.
     pub fn wanted_rules(&self, cluster: Cidr, is_required: bool) -> Vec<(u32, Vec<RuleAttribute>)> {
-        use RuleAttribute::{Destination, FwMark, FwMask, Iifname, Source, Table};
+        use RuleAttribute::{Destination, FwMark, FwMask, Iifname, Oifname, Source, Table};
         let pods = cluster.network();
         let main = u32::from(RouteHeader::RT_TABLE_MAIN);
         let mut rules = vec![
+            // A relay's IPv6 redirect quotes the packet, and would otherwise leave by another link.
+            (82, vec![Oifname(self.device.clone()), Table(self.id)]),
             // Also matches the reverse path of a plain packet that is forwarded into the tunnel.
             (84, vec![Iifname(self.device.clone()), FwMark(PLAIN_MARK), FwMask(PLAIN_MARK), Table(main)]),
             (85, vec![FwMark(TUNNEL_MARK), FwMask(TUNNEL_MARK), Table(self.id)]),
@@ -150,7 +149,6 @@ impl<'a> TunnelTable<'a> {
     fn route(&self, kind: RouteKind, range: Cidr) -> Result<RouteMessageBuilder<IpAddr>, Error> {
         let route = link::route_to(range)?.table_id(self.id).protocol(RouteProtocol::Other(PROTOCOL));
         Ok(route.priority(kind as u32).kind(match kind {
-            RouteKind::Throw => RouteType::Throw,
             RouteKind::Device => RouteType::Unicast,
             RouteKind::Blackhole => RouteType::BlackHole,
         }))

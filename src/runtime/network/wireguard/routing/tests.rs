@@ -83,7 +83,7 @@ async fn wireguard_routes_fail_closed_until_a_restart_repairs_them() {
 async fn wireguard_guard_drops_pod_traffic_without_the_routing_rules() {
     let routes = isolated_node();
     routes.apply(TunnelStage::Require, None).await.unwrap();
-    shell("ip rule del priority 83");
+    shell("ip rule del priority 83; ip rule del priority 85");
     let sent = UdpSocket::bind("192.0.2.1:0").unwrap().send_to(b"secret", "10.244.9.2:9");
     assert_eq!(sent.unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
 }
