@@ -1,8 +1,10 @@
 //! Cluster settings and the floating API address.
 
-use serde_json::Value;
+use std::time::Duration;
 
-use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
+use serde_json::{Value, json};
+
+use super::harness::{Machine, PATIENCE, Segment, holds, same, wait_until};
 
 const TOLERATION: &str = "control.default_toleration";
 const ENCRYPTION: &str = "network.encryption";
@@ -78,6 +80,22 @@ fn cluster_settings_reach_every_node_and_differences_are_named() {
     assert!(!pending.iter().any(|one| one.starts_with("a ") && one.ends_with("restartNeeded")), "{pending:?}");
 }
 
+/// The WireGuard record of a node; empty if it has none.
+fn record(api: &Machine, node: &str) -> String {
+    api.kubectl(&["get", node, &format!("-o=jsonpath={{{RECORD}}}")]).trim().to_owned()
+}
+
+/// Replaces an object with a manifest that lacks `key` in the map at `pointer`, and returns the stored object.
+fn replace_without(api: &Machine, object: &str, pointer: &str, key: &str) -> Result<String, String> {
+    let mut manifest: Value =
+        serde_json::from_str(&api.kubectl(&["-n=kube-system", "get", object, "-o=json"])).unwrap();
+    manifest["metadata"]["resourceVersion"] = json!("");
+    manifest.pointer_mut(pointer).unwrap().as_object_mut().unwrap().remove(key).unwrap();
+    let file = api.data.with_extension("json");
+    std::fs::write(&file, manifest.to_string()).unwrap();
+    api.try_kubectl(&["replace", "--validate=false", "-o=json", "-f", file.to_str().unwrap()])
+}
+
 #[test]
 fn encryption_setting_needs_the_support_of_every_node() {
     let segment = Segment::new();
@@ -88,7 +106,7 @@ fn encryption_setting_needs_the_support_of_every_node() {
     b.join(&a, &a.token(&[]));
     b.wait_ready();
     wait_until("b's own value is named", PATIENCE, || same(notices(&a)?, vec![format!("b {ENCRYPTION} differs")]));
-    assert_eq!(a.field("node/b", RECORD), "");
+    assert_eq!(record(&a, "node/b"), "");
     let set = ["config", "set", ENCRYPTION, "wireguard"];
     let patch =
         ["-n=kube-system", "patch", "cm/shoal-settings", "-p", r#"{"data":{"network.encryption":"wireguard"}}"#];
@@ -110,9 +128,40 @@ fn encryption_setting_needs_the_support_of_every_node() {
     c.set(WIREGUARD_PORT, "51843");
     c.join(&a, &token);
     c.wait_ready();
-    let printed = a.shoal(&["config", "unset", ENCRYPTION]);
+    let printed = a.shoal(&["config", "set", ENCRYPTION, "off"]);
     assert!(printed.contains("encryption is off on all nodes"), "{printed}");
-    assert_eq!(a.field("node/b", RECORD), "");
+    assert_eq!(record(&a, "node/b"), "");
+
+    b.kill_9();
+    b.set(WIREGUARD_PORT, "6443");
+    b.up(&[]);
+    let undo = ["undo", "-n", "kube-system", "configmap/shoal-settings"];
+    wait_until("an undo is checked too", PATIENCE, || {
+        let refusal = a.try_shoal(&undo).unwrap_err();
+        refusal.contains("node b cannot encrypt").then_some(()).ok_or(refusal)
+    });
+}
+
+#[test]
+fn encryption_record_of_a_removed_node_does_not_return() {
+    let segment = Segment::new();
+    let mut a = Machine::new(&segment, "a", "hollow");
+    a.set("SHOAL_NETWORK_ENCRYPTION", "wireguard");
+    a.up(&[]);
+    a.wait_usable();
+    let mut b = Machine::worker(&segment, "b", "hollow", &a);
+    a.field("node/b", RECORD);
+    b.kill_9();
+    a.shoal(&["leave", "b", "--force"]);
+    // Its disk still has the Node, and the hollow runtime starts with a new key, which it tries to publish.
+    b.up(&[]);
+    let is_forgotten = || {
+        let paths = a.try_shoal(&["members", "--paths", "--no-headers"])?;
+        same((a.nodes()?.len(), paths.trim()), (1, ""))
+    };
+    wait_until("the peer is removed", PATIENCE, is_forgotten);
+    holds("it stays removed", Duration::from_secs(3), is_forgotten);
+    b.kill_9_if_it_runs();
 }
 
 #[test]
@@ -132,6 +181,14 @@ fn encryption_setting_and_records_survive_other_writes() {
     for change in ["shoal.dev/wireguard=other", "shoal.dev/wireguard-"] {
         let written = a.kubectl(&["annotate", "node/a", "--overwrite", change, &format!("-o=jsonpath={{{RECORD}}}")]);
         assert!(written.contains("require"), "{change}: {written}");
+    }
+    let replaced = wait_until("the Node is replaced", PATIENCE, || {
+        replace_without(&a, "node/a", "/metadata/annotations", "shoal.dev/wireguard")
+    });
+    assert!(replaced.contains("encryptsAll"), "{replaced}");
+    let unset = a.try_shoal(&["config", "unset", ENCRYPTION]);
+    for outcome in [unset, replace_without(&a, "cm/shoal-settings", "/data", ENCRYPTION)] {
+        assert!(outcome.as_ref().is_err_and(|refusal| refusal.contains("set it to off")), "{outcome:?}");
     }
 
     let backup = segment.dir().join("plain.backup");

@@ -23,6 +23,8 @@ use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
 use shoal_plan::cluster::encryption::{OFF, SETTING, WIREGUARD};
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};
+use shoal_plan::net::tunnels::stage_of;
+use shoal_plan::net::wireguard::TunnelStage;
 use shoal_registry::admission::{Admission, AdmissionRequest};
 use shoal_runtime::network::wireguard;
 use shoal_store::level;
@@ -102,7 +104,9 @@ impl Admission for RequireEncryptionSupport {
 
     async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
         let refuse = |reason: String| request.forbidden(object, &reason);
-        if !check_change(request.old.and_then(value_of), value_of(object), request.store.level()).map_err(refuse)? {
+        // `kubectl replace --force` deletes the ConfigMap first.
+        let old = request.old.map_or_else(|| self.is_enforced().then_some(WIREGUARD), value_of);
+        if !check_change(old, value_of(object), request.store.level()).map_err(refuse)? {
             return Ok(());
         }
         self.survey(self.live_nodes(request)).await.map_err(refuse)
@@ -110,6 +114,10 @@ impl Admission for RequireEncryptionSupport {
 }
 
 impl RequireEncryptionSupport {
+    fn is_enforced(&self) -> bool {
+        self.objects.snapshot().nodes().all().any(|(_, node)| !node.declared && stage_of(node) == TunnelStage::Require)
+    }
+
     /// A dead machine must not keep the traffic of all others in plain text, so it only causes a warning.
     fn live_nodes(&self, request: &AdmissionRequest<'_>) -> Vec<NodeId> {
         let snapshot = self.objects.snapshot();
@@ -157,6 +165,10 @@ impl RequireEncryptionSupport {
 
 /// Validates a change of the stored value, and returns whether it turns encryption on.
 fn check_change(old: Option<&str>, new: Option<&str>, cluster_level: u32) -> Result<bool, String> {
+    // An outdated manifest must not expose the traffic.
+    if old == Some(WIREGUARD) && new.is_none() && cluster_level >= level::RETURNING_NODES {
+        return Err(format!("{SETTING} cannot be unset while it is on; to stop encrypting, set it to {OFF}"));
+    }
     match new.filter(|_| old != new) {
         None | Some(OFF) => Ok(false),
         Some(WIREGUARD) if cluster_level >= level::RETURNING_NODES => Ok(true),
@@ -196,7 +208,10 @@ mod tests {
             (None, Some(WIREGUARD), level::OWN, Some(true)),
             (Some(OFF), Some(WIREGUARD), level::PROCEDURES, None),
             (Some(WIREGUARD), Some(WIREGUARD), level::OWN, Some(false)),
-            (Some(WIREGUARD), None, level::OWN, Some(false)),
+            (Some(WIREGUARD), None, level::OWN, None),
+            (Some(WIREGUARD), None, level::PROCEDURES, Some(false)),
+            (Some(WIREGUARD), Some(OFF), level::OWN, Some(false)),
+            (Some(OFF), None, level::OWN, Some(false)),
             (None, Some(OFF), level::PROCEDURES, Some(false)),
             (Some(WIREGUARD), Some("on"), level::OWN, None),
             (Some("on"), Some("on"), level::OWN, Some(false)),

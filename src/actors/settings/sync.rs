@@ -9,6 +9,7 @@ use ractor::ActorProcessingErr;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::wireguard::drop_early_encryption;
 use super::{NodeSettings, RuntimeKind, SavedSettings};
 use crate::cluster::cluster_config::ClusterConfig;
 use crate::executor::Executor;
@@ -84,10 +85,13 @@ struct Progress {
     encryption_tried: Option<Instant>,
 }
 
-/// The ConfigMap in the local store; `None` if it is missing or cannot be decoded.
-fn read(store: &Store) -> Option<(Value, Revision)> {
+/// The ConfigMap in the local store; `None` if it is missing or cannot be decoded. The flag is true if a value was
+/// dropped because of the feature level, which only replicas know.
+fn read(store: &Store) -> Option<(Value, Revision, bool)> {
     let record = store.get(&settings::key())?;
-    Some((serde_json::from_slice(&record.value).ok()?, record.modified))
+    let mut config_map: Value = serde_json::from_slice(&record.value).ok()?;
+    let is_corrected = !store.is_worker() && drop_early_encryption(&mut config_map, store.level());
+    Some((config_map, record.modified, is_corrected))
 }
 
 /// The stored values that override the settings of the node `name`; `None` without the ConfigMap.
@@ -178,7 +182,7 @@ impl SettingsSync {
         }
         self.enable_encryption(progress).await;
         match read(&self.store) {
-            Some((config_map, _)) => self.process(progress, StoredSettings::read(&config_map), node.uid()),
+            Some((config_map, ..)) => self.process(progress, StoredSettings::read(&config_map), node.uid()),
             // The leader runs an older release, or has not created the ConfigMap yet.
             None if progress.processed.is_none() => progress.report = self.plain_report(&self.base.live().current()),
             None => {}
@@ -335,16 +339,16 @@ impl SettingsSync {
             return Ok(());
         }
         let known = read(&self.store);
-        let stored = known.as_ref().map(|(config_map, _)| StoredSettings::read(config_map)).unwrap_or_default();
+        let stored = known.as_ref().map(|(config_map, ..)| StoredSettings::read(config_map)).unwrap_or_default();
         let mut next = stored.reconciled(&self.started.fixed, &self.voters().unwrap_or_default());
         // The cluster was founded with encryption, or its ConfigMap was deleted.
         if known.is_none() && self.base.live().current().network.wireguard.is_enabled {
             next.values.insert(encryption::SETTING.to_owned(), encryption::WIREGUARD.to_owned());
         }
-        if next == stored {
+        if next == stored && !matches!(known, Some((_, _, true))) {
             return Ok(());
         }
-        let command = if let Some((mut body, revision)) = known {
+        let command = if let Some((mut body, revision, _)) = known {
             next.write(&mut body);
             Command::Update { key: settings::key(), subresource: None, revision, body }
         } else {
@@ -362,7 +366,7 @@ impl SettingsSync {
         if !self.base.network.wireguard.is_enabled || !self.store.leads() || !is_due {
             return;
         }
-        let Some((mut body, revision)) = read(&self.store) else { return };
+        let Some((mut body, revision, _)) = read(&self.store) else { return };
         if !StoredSettings::read(&body).is_encryption_requested(&self.voters().unwrap_or_default()) {
             return;
         }

@@ -15,7 +15,7 @@ use crate::client::{self, JSON, Session};
 use crate::failure::Failure;
 use crate::settings::{self, SettingScope, TableSchema};
 use shoal_actors::settings::SettingsSchema as _;
-use shoal_plan::cluster::encryption::SETTING as ENCRYPTION;
+use shoal_plan::cluster::encryption::{SETTING as ENCRYPTION, WIREGUARD};
 use shoal_plan::cluster::settings::{
     FIXED, NodeSettingsReport, REPORT, SettingNotice, SettingProblem, SettingValues, StoredSettings, is_encrypted,
 };
@@ -67,6 +67,9 @@ pub async fn change(flags: &ClientFlags, assignments: &[Assignment], is_dry_run:
         }
     }
     let session = connect(flags).await?;
+    if assignments.iter().any(|(key, value)| key == ENCRYPTION && value.as_deref() == Some(WIREGUARD)) {
+        encryption::check_feature_level(&session).await?;
+    }
     let stored = store(&session, assignments, is_dry_run).await?;
     if is_dry_run {
         println!("the change is valid; nothing was changed (dry run)");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::actors::QUORUM;
 use crate::client::resources::{items, text};
 use crate::client::{JSON, Session};
 use crate::failure::Failure;
@@ -13,6 +14,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::net::wireguard::TunnelStage;
+use shoal_store::level;
 
 const SWITCH_TIMEOUT: Duration = Duration::from_mins(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,6 +25,19 @@ const POLL_INTERVAL_PER_NODE: Duration = Duration::from_millis(3);
 const MAX_NAMES: usize = 10;
 
 type NamedEntry = (String, NodeEntry);
+
+/// Refuses encryption in a cluster that may have older nodes, whose API would store the setting unchecked.
+pub async fn check_feature_level(session: &Session) -> Result<(), Failure> {
+    // Some users who may change the settings may not read the level. The server checks it too.
+    let quorum = get(session, QUORUM).await.unwrap_or_default();
+    let needed = u64::from(level::RETURNING_NODES);
+    if quorum.pointer("/featureLevel/cluster").and_then(Value::as_u64).is_some_and(|found| found < needed) {
+        return Err(Failure::new(format!(
+            "network.encryption needs feature level {needed}; upgrade all nodes and finalize the upgrade"
+        )));
+    }
+    Ok(())
+}
 
 /// Returns when all live nodes have reached the last stage. After a timeout, the nodes keep trying.
 pub async fn wait_for_switch(session: &Session, is_enabled: bool) -> Result<(), Failure> {
