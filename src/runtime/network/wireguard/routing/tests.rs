@@ -21,7 +21,7 @@ fn shell(script: &str) -> String {
 fn isolated_node() -> TunnelRoutes {
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     shell(
-        "ip link set lo up; ip link add uplink up type veth peer name b; ip link set b up
+        "ip link set lo up; ip link add uplink up type veth peer name b; ip link set dev b up
          ip addr add 192.0.2.1/24 dev uplink; ip route add default dev uplink; ip -6 route add default dev uplink
          ip addr add 10.244.1.1/24 dev b; ip addr add fd00:0:0:1::1/64 dev b nodad",
     );
