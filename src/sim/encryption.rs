@@ -153,6 +153,7 @@ impl Cluster {
             port: 51843,
             tunnels: tunnels.clone(),
             plain: watch::Sender::new(PlainRoutes::Requested),
+            has_routed: Arc::default(),
             reports: watch::Sender::default(),
             world: self.world.clone(),
         };

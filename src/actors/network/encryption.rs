@@ -14,6 +14,7 @@ mod messages;
 mod report;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ractor::ActorProcessingErr;
@@ -67,9 +68,9 @@ impl PodEncryption {
         })
     }
 
-    /// The driver reports peers only after it has tried to route them, so a broken device delays nothing for long.
+    /// The routes need no device, so a broken one delays nothing for long.
     fn lacks_node_routes(&self) -> bool {
-        if *self.driver.plain.borrow() != PlainRoutes::Withdrawn || !self.driver.reports.borrow().peers.is_empty() {
+        if *self.driver.plain.borrow() != PlainRoutes::Withdrawn || self.driver.has_routed.load(Ordering::Relaxed) {
             return false;
         }
         let is_filled = self.sources.cache.is_filled();

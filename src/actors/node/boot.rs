@@ -151,8 +151,8 @@ pub enum Error {
     /// The first node lacks WireGuard. No cluster was founded.
     #[error("network.encryption is \"wireguard\", but this node cannot encrypt: {0}")]
     CannotEncrypt(String),
-    /// Pods would send plain text, so none was started.
-    #[error("failed to block unencrypted pod traffic, as network.encryption requires")]
+    /// Pods might send plain text, so none was started.
+    #[error("failed to read or store the WireGuard state in the data directory")]
     PlainTextGuard(#[source] runtime::Error),
     /// Actors.
     #[error("failed to start the node's components")]

@@ -4,6 +4,7 @@
 //! removes a route or a rule: it is reported, and the next check retries.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -33,6 +34,8 @@ const MAX_BATCH: usize = 1024;
 const PLAIN_PROBE_TIME: Duration = Duration::from_secs(2);
 /// The interval at which the nodes that delay a change of stage or key are logged.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The consequence of routes that have never been set, and the remedy.
+const HELD: &str = "new pods and Service rules wait until that is fixed or network.encryption is off";
 
 /// The parts of the driver that outlive a restart of its task.
 #[derive(Clone)]
@@ -44,6 +47,8 @@ pub struct TunnelDriver {
     pub port: u16,
     pub tunnels: Arc<dyn Tunnels>,
     pub plain: watch::Sender<PlainRoutes>,
+    /// Set once the addresses of the other nodes have been routed.
+    pub has_routed: Arc<AtomicBool>,
     pub reports: watch::Sender<TunnelReport>,
     pub world: World,
 }
@@ -67,7 +72,9 @@ struct Session<'a> {
     stored: StoredTunnel,
     /// The last successful reading, without its peers.
     device: Option<DeviceStatus>,
-    /// The first failure of the device or the routes since the last check began.
+    /// Whether the last reading succeeded. If not, the device may still carry traffic, and its peers are left alone.
+    is_device_known: bool,
+    /// A failure of the device or the routes since the last check began.
     kernel_error: Option<Error>,
     disk_error: Option<Error>,
     /// The origin of the engine's times.
@@ -87,7 +94,10 @@ pub async fn guard_at_start(tunnels: &dyn Tunnels, is_enabled: bool, world: &Wor
         None if is_enabled => tunnels.save(&generate(TunnelStage::Require, world)).await?,
         _ => return Ok(PlainRoutes::Requested),
     }
-    tunnels.route(TunnelStage::Require, None).await?;
+    // The node must start, or it could never learn that encryption was turned off.
+    if let Err(error) = tunnels.route(TunnelStage::Require, None).await {
+        tracing::error!(%error, "failed to block unencrypted pod traffic; {HELD}");
+    }
     Ok(PlainRoutes::Withdrawn)
 }
 
@@ -129,6 +139,7 @@ impl<'a> Session<'a> {
             inputs: Arc::default(),
             stored,
             device: None,
+            is_device_known: false,
             kernel_error: None,
             disk_error: None,
             started: Instant::now(),
@@ -181,6 +192,7 @@ impl<'a> Session<'a> {
             }
             Err(error) => self.kernel_error = Some(error),
         }
+        self.is_device_known = self.kernel_error.is_none();
         let created = Timestamp(0) + Duration::from_secs(self.stored.key_created.min(u32::MAX.into()));
         let is_due = is_rotation_due(created, self.driver.world.clock.now(), self.inputs.key_rotation);
         if is_due && self.inputs.is_enabled && self.stored.next_key.is_none() {
@@ -224,9 +236,14 @@ impl<'a> Session<'a> {
             endpoint: self.inputs.endpoint,
             instance: self.device.as_ref().map_or(0, |device| device.instance),
         };
-        let actions = self.engine.step(&local, self.started.elapsed());
+        let mut actions = self.engine.step(&local, self.started.elapsed());
         if self.engine.stage() == TunnelStage::Off {
             return Duration::ZERO;
+        }
+        if !self.is_device_known {
+            actions.changes.clear();
+            actions.messages.clear();
+            actions.switch_key = false;
         }
         if let Err(error) = self.driver.tunnels.change_peers(&actions.changes).await {
             self.kernel_error.get_or_insert(error);
@@ -252,9 +269,16 @@ impl<'a> Session<'a> {
     async fn route(&mut self) {
         let stage = self.engine.stage();
         let routes = (!self.inputs.nodes.is_empty()).then(|| self.engine.routes());
-        if let Err(error) = self.driver.tunnels.route(stage, routes.as_deref()).await {
-            self.kernel_error.get_or_insert(error);
-            return;
+        match self.driver.tunnels.route(stage, routes.as_deref()).await {
+            Ok(()) if routes.is_some() => self.driver.has_routed.store(true, Ordering::Relaxed),
+            Ok(()) => {}
+            Err(error) if stage == TunnelStage::Require => {
+                let is_held = !self.driver.has_routed.load(Ordering::Relaxed);
+                self.kernel_error = Some(if is_held { Error::System(format!("{error}; {HELD}")) } else { error });
+                return;
+            }
+            // The plain routes must return even so, or encryption could not be turned off.
+            Err(error) => self.kernel_error = Some(error),
         }
         self.driver.plain.send_if_modified(|plain| {
             let wanted = match (stage, *plain) {

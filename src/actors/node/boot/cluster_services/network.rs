@@ -51,6 +51,7 @@ impl ClusterServices<'_> {
             port: self.settings.network.wireguard.port,
             tunnels: self.tunnels.clone(),
             plain: self.plain.clone(),
+            has_routed: Arc::default(),
             reports: tunnel_reports::serve(mesh, &core.service.metrics, &core.node_metrics),
             world: self.world.clone(),
         };
