@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use self::capture::Capture;
-use self::member::{Member, WIREGUARD_PORT, flows_between, phase};
+use self::member::{Member, WIREGUARD_PORT, block, flows_between, phase};
 use self::traffic::{Connections, Flow, PORT, in_namespace, keep_sending, wait_all_open};
 use super::harness::process::{ip, nft, pin};
 use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
@@ -139,6 +139,30 @@ fn switch_keeps_connections_and_refuses_nodes_that_cannot_encrypt() {
     wait_all_open(&flows);
     opened_plain.assert_unbroken();
     opened_encrypted.assert_unbroken();
+}
+
+#[test]
+fn ipv6_only_pods_use_direct_and_relayed_paths() {
+    let segment = Segment::new();
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(|name| Member::new(&segment, name));
+    let outside = Machine::new(&segment, "outside", "hollow");
+    outside.add_ipv6();
+    ip(&format!("-n {} address add fd77::1/64 dev bridge nodad", segment.namespace()));
+    for member in [&mut a, &mut b, &mut c] {
+        member.machine.add_ipv6();
+        member.machine.set("SHOAL_LISTEN", "[::]:6443");
+    }
+    a.machine.set("SHOAL_NETWORK_CLUSTER_CIDR", "fd00:244::/56");
+    a.machine.set("SHOAL_NETWORK_SERVICE_CIDR", "fd00:96::/112");
+    block(&b.machine.namespace(), &format!("ether saddr {} udp dport {WIREGUARD_PORT}", c.machine.mac()));
+    a.found("wireguard");
+    b.join(&a);
+    c.join(&a);
+    b.wait_path(&a, "direct");
+    b.wait_path(&c, "relayed");
+    let capture = Capture::start(&segment, &outside);
+    wait_all_open(&flows_between(&[&a, &b, &c], &outside));
+    capture.assert_encrypted();
 }
 
 /// Flows to the first pods of the next two nodes, and to a range that no node will have.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::capture::Capture;
 use super::member::{Member, WIREGUARD_PORT, block, flows_between, phase, unblock};
-use super::traffic::{keep_sending, wait_all_open};
+use super::traffic::{Flow, keep_sending, wait_all_open};
 use crate::margin::time_limit;
 use crate::mesh::harness::{Machine, PATIENCE, Segment, wait_until};
 
@@ -24,6 +24,11 @@ fn faults_heal_without_plain_text() {
         worker.machine.set("SHOAL_CONTROL_ELIGIBLE", "false");
         worker.join(&a);
     }
+    // These come first: without the guard, the test's own sockets between node addresses would send plain text.
+    let capture = Capture::start(&segment, &outside);
+    reboot(&mut b, &a);
+    flush_ruleset(&c, &a);
+    capture.assert_encrypted();
     let flows = flows_between(&[&a, &b, &c], &outside);
     wait_all_open(&flows);
     let sender = keep_sending(flows.clone());
@@ -60,6 +65,44 @@ fn faults_heal_without_plain_text() {
     b.machine.kill_node_process();
     a.start_again();
     remove_node(&c, &a, &mut b);
+}
+
+/// Without a node process, `shoal down` removes the pods, links and rules as a power cut does.
+fn reboot(member: &mut Member, voter: &Member) {
+    phase("a reboot without a quorum");
+    voter.pod_to_pod(member).wait_open();
+    let sender = keep_sending(voter.flows_to_pod(member));
+    let from_host = Flow::tcp("rebooted-host", &member.host.namespace, member.pod_to_pod(voter).to).over_udp();
+    let machine = &mut member.machine;
+    machine.kill_9();
+    machine.local(&["down", "--config", machine.data.with_file_name("test.toml").to_str().unwrap()]).unwrap();
+    list_guard(machine).unwrap_err();
+    machine.cut_from(&voter.machine);
+    machine.up(&[]);
+    wait_until("the bridge exists", PATIENCE, || machine.run("ip", &["link", "show", machine.bridge()]));
+    list_guard(machine).unwrap();
+    from_host.wait_closed();
+    machine.heal();
+    voter.machine.heal();
+    machine.wait_ready();
+    from_host.wait_open();
+    sender.finish();
+    member.pod = member.start_backend("rebooted".into(), false);
+}
+
+fn flush_ruleset(member: &Member, peer: &Member) {
+    phase("a flushed nftables ruleset");
+    let flows = [member.flows_to_pod(peer), peer.flows_to_pod(member)].concat();
+    wait_all_open(&flows);
+    member.machine.stop_node_process();
+    member.machine.run("nft", &["flush", "ruleset"]).unwrap();
+    wait_all_open(&flows);
+    member.machine.go_on();
+    wait_until("the guard is restored", PATIENCE, || list_guard(&member.machine));
+}
+
+fn list_guard(machine: &Machine) -> Result<String, String> {
+    machine.run("sh", &["-c", "nft list tables | grep wireguard"])
 }
 
 fn delete_device(member: &Member) {

@@ -139,6 +139,13 @@ impl Member {
         Flow::tcp(&name, &self.pod.namespace, SocketAddr::new(to.pod.addresses[0], PORT))
     }
 
+    /// TCP and UDP from the pod and the host to the other pod's address. They need no Service and no node address.
+    pub fn flows_to_pod(&self, to: &Self) -> Vec<Flow> {
+        let pod = self.pod_to_pod(to);
+        let host = Flow::tcp(&format!("{}-host-to-{}", self.machine.name, to.pod.name), &self.host.namespace, pod.to);
+        vec![pod.over_udp(), pod, host.over_udp(), host]
+    }
+
     pub fn proxy_to(&self, to: &Backend) -> Flow {
         let name = format!("{}-proxy-to-{}", self.machine.name, to.name);
         let flow = Flow::tcp(&name, &self.host.namespace, SocketAddr::from(([127, 0, 0, 1], 80)));
@@ -180,7 +187,8 @@ impl Member {
         self.host = self.start_backend(format!("{node}-host"), true);
     }
 
-    fn start_backend(&self, name: String, is_host: bool) -> Backend {
+    /// The first letter of the name selects the node port.
+    pub fn start_backend(&self, name: String, is_host: bool) -> Backend {
         let machine = &self.machine;
         let node_port = 30_000 + 2 * u16::from(name.as_bytes()[0]) + u16::from(is_host);
         let manifest = APPLICATION.replace("$NODE_PORT", &node_port.to_string()).replace("$NODE", &machine.name);

@@ -88,6 +88,41 @@ fn nat_random_ports_use_a_relay_and_replace_a_dead_one() {
     sites.captures.drain(..).for_each(Capture::assert_encrypted);
 }
 
+#[test]
+fn nat_workers_with_the_same_private_address_reach_all_pods() {
+    let [public, home, office] = [(); 3].map(|()| Segment::new());
+    let [mut a, mut b, mut c] =
+        [(&public, "a"), (&home, "b"), (&office, "c")].map(|(segment, name)| Member::new(segment, name));
+    let outside = Machine::new(&public, "outside", "hollow");
+    let namespace = c.machine.namespace();
+    c.machine.ip = b.machine.ip;
+    ip(&format!("-n {} address add {}/24 dev bridge", office.namespace(), home.address(1)));
+    ip(&format!("-n {namespace} address flush dev eth0"));
+    ip(&format!("-n {namespace} address add {}/24 dev eth0", c.machine.ip));
+    ip(&format!("-n {namespace} route add default via {}", home.address(1)));
+    let captures = [&public, &home, &office].map(|segment| Capture::start(segment, &outside));
+    a.found("wireguard");
+    for (worker, site, host) in [(&mut b, &home, 201), (&mut c, &office, 202)] {
+        site.add_nat(&public, host, "masquerade");
+        nft(site.namespace(), ROUTER_FIREWALL);
+        worker.machine.set("SHOAL_CONTROL_ELIGIBLE", "false");
+        worker.join(&a);
+    }
+    // Hole punching needs messages between the workers, which the voter relays.
+    c.wait_path(&b, "direct");
+    // The first node with the address keeps it.
+    let mut flows = flows_between(&[&a, &b], &outside);
+    for (from, to) in [(&a, &c), (&b, &c), (&c, &a), (&c, &b)] {
+        flows.extend(from.flows_to_pod(to));
+        flows.push(from.proxy_to(&to.pod));
+    }
+    flows.push(c.proxy_to(&a.host));
+    wait_all_open(&flows);
+    let entry = a.wait_path(&c, "direct");
+    assert!(entry["problem"].to_string().contains(&c.machine.ip.to_string()), "{entry}");
+    captures.into_iter().for_each(Capture::assert_encrypted);
+}
+
 impl Sites {
     fn start(nat_statement: &str) -> Self {
         phase("joins from behind NAT");
