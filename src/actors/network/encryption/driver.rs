@@ -194,7 +194,8 @@ impl<'a> Session<'a> {
         }
         self.is_device_known = self.kernel_error.is_none();
         let created = Timestamp(0) + Duration::from_secs(self.stored.key_created.min(u32::MAX.into()));
-        let is_due = is_rotation_due(created, self.driver.world.clock.now(), self.inputs.key_rotation);
+        let is_due =
+            is_rotation_due(self.stored.key.public(), created, self.driver.world.clock.now(), self.inputs.key_rotation);
         if is_due && self.inputs.is_enabled && self.stored.next_key.is_none() {
             let next_key = Some(PrivateKey::generate(&*self.driver.world.entropy));
             self.save(StoredTunnel { next_key, ..self.stored.clone() }).await;

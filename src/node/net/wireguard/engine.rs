@@ -455,6 +455,10 @@ impl TunnelEngine {
 }
 
 /// Whether a key should be replaced. So should one from the far future, or a wrong clock would keep it forever.
-pub fn is_rotation_due(created: Timestamp, now: Timestamp, period: Duration) -> bool {
+///
+/// The key shortens the period by up to a quarter, because all nodes generate their first keys at the same time.
+pub fn is_rotation_due(key: TunnelKey, created: Timestamp, now: Timestamp, period: Duration) -> bool {
+    let TunnelKey([spread, ..]) = key;
+    let period = period.saturating_sub(period / 1024 * u32::from(spread));
     !period.is_zero() && Duration::from_micros(now.0.abs_diff(created.0)) >= period
 }

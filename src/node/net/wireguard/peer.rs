@@ -25,6 +25,8 @@ const INITIATION_BYTES: u64 = 148;
 const KEEPALIVE_SECONDS: u16 = 25;
 /// How long a path may be down before that is reported as a problem.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
+/// How long a pair whose path is down waits for a message before it chooses a relay without one.
+const ISOLATED_AFTER: Duration = Duration::from_secs(5);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The sender's whole state for one pair of nodes. A message may be lost, repeated or delayed.
@@ -91,9 +93,11 @@ pub(super) struct TunnelPeer {
     /// The next key of this node that the peer has confirmed, and when.
     pub confirmed: Option<(TunnelKey, Duration)>,
     working_endpoint: Option<SocketAddr>,
-    crosses_nat: bool,
+    needs_keepalive: bool,
     /// Whether authenticated packets arrived between the last two dumps.
     is_receiving: bool,
+    /// Whether the mesh has failed as well since the direct path last worked.
+    is_isolated: bool,
     down_since: Option<Duration>,
     attempt: u32,
     next_attempt: Duration,
@@ -124,7 +128,7 @@ impl TunnelPeer {
             agreed: path.clone(),
             path,
             working_endpoint: entry.and_then(|entry| entry.last_handshake.and(entry.endpoint)),
-            crosses_nat: entry.is_some_and(|entry| entry.keepalive_seconds > 0),
+            needs_keepalive: entry.is_some_and(|entry| entry.keepalive_seconds > 0),
             ..Self::default()
         };
         if peer.path != TunnelPath::Direct {
@@ -172,7 +176,9 @@ impl TunnelPeer {
             self.working_endpoint = entry.endpoint;
             self.reset_requests();
         }
-        self.crosses_nat |= self.translated_endpoint().is_some();
+        // A path between public addresses may cross a stateful firewall, such as an IPv6 home router.
+        let is_public = self.working_endpoint.is_some_and(|endpoint| !is_private(endpoint.ip()));
+        self.needs_keepalive |= is_public || self.translated_endpoint().is_some();
         // Traffic shows a change long before the next periodic probe of a large cluster would.
         let is_unanswered =
             !self.is_receiving && entry.sent_bytes.saturating_sub(before.sent_bytes) >= INITIATION_BYTES;
@@ -186,6 +192,7 @@ impl TunnelPeer {
             self.reset_requests();
         }
         self.direct.on_reply();
+        self.is_isolated = false;
         self.attempt = 0;
         self.next_attempt = Duration::ZERO;
         self.is_invited = false;
@@ -195,8 +202,9 @@ impl TunnelPeer {
         if Some(message.key) == self.record.next_key {
             self.use_key(message.key);
         }
+        self.is_isolated &= !message.is_direct_up;
         self.confirmed = message.prepared_key.map(|key| (key, now));
-        self.crosses_nat |= message.observed_endpoint.is_some();
+        self.needs_keepalive |= message.observed_endpoint.is_some();
         let known = self.reported().and_then(|last| last.public_endpoint);
         if self.direct.is_down() && message.public_endpoint.is_some_and(|endpoint| Some(endpoint) != known) {
             self.working_endpoint = None;
@@ -223,14 +231,15 @@ impl TunnelPeer {
     /// Sets the path for the device, and returns whether it changed.
     ///
     /// Both ends replace a dead relay by the same rule without a message, because the mesh may have used it too. The
-    /// mesh relays for a limited number of pairs, so the rule also applies to a pair that has never had contact.
+    /// mesh relays for a limited number of pairs, so the rule also applies to a pair without any contact.
     pub fn select_path(&mut self, own: &OwnState, is_usable: impl Fn(&str) -> bool, now: Duration) -> bool {
+        self.is_isolated |= self.has_no_contact(now);
         let path = match &self.agreed {
             TunnelPath::Relay(relay) if !is_usable(relay) => {
                 let offered = self.reported().map_or(&own.relays, |message| &message.relays);
                 self.common_relays(own, offered).into_iter().next().unwrap_or_else(|| self.agreed.clone())
             }
-            TunnelPath::Direct if self.is_isolated() && (self.attempt > 1 || self.path != TunnelPath::Direct) => {
+            TunnelPath::Direct if self.is_isolated && self.is_live() => {
                 self.common_relays(own, &own.relays).into_iter().next().unwrap_or_default()
             }
             // An earlier process chose the relay without a message, and the peer has left it since.
@@ -325,7 +334,7 @@ impl TunnelPeer {
     }
 
     pub fn keepalive_seconds(&self) -> u16 {
-        if self.crosses_nat && self.path == TunnelPath::Direct { KEEPALIVE_SECONDS } else { 0 }
+        if self.needs_keepalive && self.path == TunnelPath::Direct { KEEPALIVE_SECONDS } else { 0 }
     }
 
     /// This node's endpoint as the peer observes it, if NAT translates it.
@@ -473,8 +482,11 @@ impl TunnelPeer {
         self.direct.is_down() && !self.is_receiving
     }
 
-    fn is_isolated(&self) -> bool {
-        self.direct.is_down() && self.reported().is_none() && self.working_endpoint.is_none() && self.is_live()
+    fn has_no_contact(&self, now: Duration) -> bool {
+        let is_new = self.reported().is_none() && self.working_endpoint.is_none() && self.attempt > 1;
+        let last_message = self.last_message.as_ref().map_or(Duration::ZERO, |(_, at)| *at);
+        let is_silent = self.down_since.is_some_and(|since| now >= since.max(last_message) + ISOLATED_AFTER);
+        self.is_searching() && (is_new || is_silent)
     }
 
     fn is_relayed(&self) -> bool {
@@ -484,6 +496,13 @@ impl TunnelPeer {
     /// The end with the lower name chooses the path.
     fn leads(&self, own: &OwnState) -> bool {
         own.name < self.node.name
+    }
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
     }
 }
 

@@ -92,11 +92,23 @@ fn new_pair_finds_a_relay_without_the_mesh() {
 }
 
 #[test]
-fn keepalives_are_sent_only_across_nat() {
-    for cluster in settled(&RELAYED) {
+fn established_pair_changes_its_path_without_the_mesh() {
+    for mut cluster in settled(&[Public; 3]) {
+        cluster.mesh_loss_percent = 100;
+        cluster.blocked.extend([(1, 2), (2, 1)]);
+        assert_heals(&mut cluster, 13);
+        cluster.blocked.clear();
+        assert_heals(&mut cluster, 25);
+        assert_eq!(relay(&cluster, 1, 2), None);
+    }
+}
+
+#[test]
+fn keepalives_are_sent_only_on_direct_paths_that_leave_the_site() {
+    for cluster in settled(&[Public, Public, RandomPorts(1), RandomPorts(1), RandomPorts(2)]) {
         let seconds =
             |at: usize| cluster.hosts[at].dump().iter().map(|peer| peer.keepalive_seconds).collect::<Vec<_>>();
-        assert_eq!([seconds(0), seconds(2)], [[0, 25, 25], [25, 25, 0]]);
+        assert_eq!([seconds(0), seconds(2)], [[25; 4], [25, 25, 0, 0]]);
     }
 }
 
@@ -375,6 +387,8 @@ fn device_mtu_fits_the_link_and_the_inner_family() {
 #[test]
 fn rotation_is_due_after_the_period_in_either_direction() {
     for (now, period, is_due) in [(109, 10, false), (110, 10, true), (95, 10, false), (50, 10, true), (500, 0, false)] {
-        assert_eq!(is_rotation_due(Timestamp(100), Timestamp(now), Duration::from_micros(period)), is_due);
+        assert_eq!(is_rotation_due(key(0), Timestamp(100), Timestamp(now), Duration::from_micros(period)), is_due);
     }
+    let is_due = |now| is_rotation_due(TunnelKey([255; 32]), Timestamp(0), Timestamp(now), Duration::from_millis(1));
+    assert_eq!([750, 760].map(is_due), [false, true]);
 }
