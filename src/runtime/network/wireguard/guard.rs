@@ -206,7 +206,7 @@ impl GuardRules<'_> {
 
     /// The chains for packets whose route is final.
     fn departure(&self) -> String {
-        let Self { options, pods, gateway, .. } = self;
+        let Self { options, pods, gateway, port, .. } = self;
         let ip = NftFamily::of(pods.family()).ip;
         let cluster = options.cluster_of(*pods);
         let bridge = &options.bridge;
@@ -225,6 +225,8 @@ impl GuardRules<'_> {
   chain tunnel_source {{
     {ip} saddr {pods} {ip} daddr {cluster} accept
     {required}ct mark set ct mark | {OPENED_MARK}
+    # No inner flow may share the conntrack entry of the outer packets.
+    udp sport {port} snat to {gateway}
     {ip} daddr @verified snat to {own}
     snat to {gateway}
   }}
@@ -251,6 +253,9 @@ impl GuardRules<'_> {
     meta mark & {TUNNEL_MARK} != 0 {ip} daddr @nodes oifname != "lo" drop
     {required}{ip} saddr {cluster} oifname != "lo" drop
     {required}{ip} daddr {cluster} oifname != "lo" drop
+    # A connection stays off other links also after its peer's address was removed.
+    {required}ct direction original ct mark & {OPENED_MARK} != 0 oifname != "lo" drop
+    {required}ct mark & {TUNNEL_MARK} != 0 iifname != "{device}" oifname != "lo" drop
     # VXLAN routes its outer packet by the mark of the inner one.
     {switching}meta mark set meta mark & {other_marks}
   }}

@@ -1,7 +1,7 @@
 //! Routes traffic into the WireGuard device, and keeps it off all other links.
 //!
-//! The routing table (`table`) and the nftables table (`guard`) each prevent plain text without the other. Both stay in
-//! force without the device and without the node process.
+//! The routing table (`table`) and the nftables table (`guard`) each keep pod addresses off other links. Only the latter
+//! recognizes connections between two node addresses. Both stay in force without the device and the node process.
 
 mod table;
 #[cfg(test)]

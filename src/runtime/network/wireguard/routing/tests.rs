@@ -89,6 +89,16 @@ async fn wireguard_guard_drops_pod_traffic_without_the_routing_rules() {
 }
 
 #[tokio::test]
+async fn wireguard_guard_drops_a_connection_to_a_removed_node() {
+    let routes = isolated_node();
+    routes.apply(TunnelStage::Require, Some(&peers(true))).await.unwrap();
+    let socket = UdpSocket::bind("10.244.1.1:0").unwrap();
+    socket.send_to(b"secret", "192.0.2.2:9").unwrap();
+    routes.apply(TunnelStage::Require, Some(&[])).await.unwrap();
+    assert_eq!(socket.send_to(b"secret", "192.0.2.2:9").unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
+}
+
+#[tokio::test]
 async fn wireguard_switch_keeps_a_masqueraded_connection() {
     let routes = isolated_node();
     shell("nft 'table ip m { chain c { type nat hook postrouting priority srcnat; masquerade; }; }'");
