@@ -18,7 +18,7 @@ use crate::nft::kept::{Contents, Element};
 pub const TUNNEL_MARK: u32 = 0x100;
 /// Marks the packets of a client that has a node's address, but connected outside the tunnel.
 pub const PLAIN_MARK: u32 = 0x400;
-/// Marks a connection that this node has opened through the tunnel. Its replies must return the same way.
+/// Marks a connection whose server this node reaches through the tunnel. Its replies must return the same way.
 const OPENED_MARK: u32 = 0x400;
 
 /// The rules of one address family.
@@ -90,6 +90,11 @@ impl GuardRules<'_> {
     {ip} daddr @verified ct original {ip} daddr @own return
     meta mark set meta mark | {PLAIN_MARK} accept
   }}
+  chain record_path {{
+    ct direction original ct mark set ct mark | {TUNNEL_MARK} return
+    ct status ! dnat ct mark set ct mark | {TUNNEL_MARK}
+    {required}ct mark set ct mark | {OPENED_MARK}
+  }}
   chain to_node {{
     ct direction reply ct mark & {TUNNEL_MARK} == 0 ct original {ip} daddr != {cluster} jump to_plain_client
     {switching}{ip} daddr @encrypted goto encrypt
@@ -134,8 +139,8 @@ impl GuardRules<'_> {
   }}
   chain decrypted {{
     ct state untracked goto encrypt
-    ct direction original ct mark set ct mark | {TUNNEL_MARK}
-    ct status ! dnat ct mark set ct mark | {TUNNEL_MARK}
+    # An ICMP error may refer to a connection outside the tunnel.
+    ct state new,established jump record_path
     {ip} daddr @nodes goto to_node
     {switching}{ip} daddr {cluster} {ip} daddr != {pods} {ip} daddr != @encrypted accept
     # For other destinations the mark changes only the result of reverse path filters.
