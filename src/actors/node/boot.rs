@@ -53,9 +53,6 @@ use shoal_store::side::Retention;
 use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
 use shoal_world::task::spawn_blocking;
 use shoal_world::World;
-use shoal_world::clock::{Clock, SystemClock};
-use shoal_world::disk::real::RealDisk;
-use shoal_world::entropy::SystemEntropy;
 pub use shoal_model::well_known::ADMIN_KUBECONFIG;
 
 /// Why a node did not start. Nothing that ran before was touched.
@@ -168,7 +165,7 @@ pub fn start<'a>(settings: &'a NodeSettings, restarts: &'a Restarts) -> BoxFutur
 }
 
 async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node, Error> {
-    let world = world();
+    let world = host::world();
     precompile_schemas(settings)?;
     let access = access::AccessFiles::load(settings).map_err(Error::AccessFile)?;
     let (layers, mut place) = StartSettings::with_membership(settings, &world).await?;
@@ -272,25 +269,6 @@ fn parts(
     }
 }
 
-fn world() -> World {
-    World {
-        clock: clock(),
-        entropy: Arc::new(SystemEntropy::new()),
-        disk: Arc::new(RealDisk),
-        tasks: shoal_world::task::Tasks::default(),
-    }
-}
-
-/// Builds for tests may be told to be some days off.
-fn clock() -> Arc<dyn Clock> {
-    #[cfg(debug_assertions)]
-    if let Some(days) = std::env::var("SHOAL_TEST_CLOCK_DAYS").ok().and_then(|days| days.parse::<i64>().ok()) {
-        let origin = shoal_model::Timestamp(SystemClock.now().0 + days * 86_400_000_000);
-        return Arc::new(shoal_world::clock::VirtualClock::starting_at(origin));
-    }
-    Arc::new(SystemClock)
-}
-
 /// Where the API is reached on this machine.
 pub fn url(settings: &NodeSettings) -> String {
     let unspecified = settings.listen.ip().is_unspecified();
@@ -322,7 +300,7 @@ pub fn rebuild(settings: &NodeSettings, rebuild: &Rebuild) -> Result<Revision, E
         .ok_or(rejoin::Error::Nobody { last: "this node is not a cluster member".into() })?;
     let options = store_options(settings, &remembered);
     let failed = |source| Error::Store { dir: options.dir.display().to_string(), source };
-    let kept = recovery::rebuild(&options, rebuild, &world()).map_err(failed)?;
+    let kept = recovery::rebuild(&options, rebuild, &host::world()).map_err(failed)?;
     rejoin::remove_note(&settings.data)?;
     Ok(kept)
 }

@@ -13,6 +13,7 @@ mod member_list;
 mod preview_input;
 pub(crate) mod preview_turns;
 pub(crate) mod sessions;
+mod token_limits;
 mod undo;
 pub mod upgrade;
 
@@ -27,9 +28,11 @@ use tokio::runtime::Handle;
 
 pub use self::access::ADMIN_TTL;
 use self::access::{AccessRoute, AdminRequest, check_revocable_name, check_user_name};
-use self::bodies::{MoveRequest, NoOptions, RecoverRequest, RevokeBody, RotateBody, TokenRequest};
+use self::bodies::{MoveRequest, NoOptions, RecoverRequest, RevokeBody, RotateBody};
 use self::input::{name, read};
 pub use self::member_list::{count_members, members};
+use self::token_limits::token_request;
+pub use self::token_limits::{DEFAULT_TOKEN_TTL, MAX_TOKEN_USES};
 use super::backup;
 pub use super::documents::objects_without_effect;
 use super::image_upload::{self, UploadStep};
@@ -52,10 +55,6 @@ use shoal_plan::net::tunnels::TunnelReport;
 use shoal_registry::Registry;
 use shoal_registry::authz::{Authorizer, is_administrator};
 
-/// Lifetime of a token where the request names none.
-pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
-/// Most uses of a token that may be counted.
-pub const MAX_TOKEN_USES: u32 = 100_000;
 /// How long an answer may take; the cluster has no quorum then, most likely.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -222,15 +221,8 @@ impl AdminHandler<'_> {
         }
         if let Some(question) = path.strip_prefix(explain::PREFIX) {
             let Self { registry, authorizer, previews, cluster, .. } = self;
-            return explain::serve(
-                registry,
-                authorizer,
-                previews,
-                explain_sources(cluster.cloned()),
-                question,
-                incoming,
-            )
-            .await;
+            let sources = explain_sources(cluster.cloned());
+            return explain::serve(registry, authorizer, previews, sources, question, incoming).await;
         }
         // A role may let others pass the authorizer, but nothing here is theirs to do.
         if !is_administrator(&incoming.caller.identity) {
@@ -394,18 +386,4 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         )),
         _ => Err(Status::no_such_path()),
     }
-}
-
-/// Lifetime and uses that a body asks for; an empty body asks for the defaults.
-async fn token_request(body: Body) -> Result<(Duration, Option<u32>), Status> {
-    let request: TokenRequest = read(body).await?;
-    let ttl = request.ttl_seconds.map_or(DEFAULT_TOKEN_TTL, Duration::from_secs);
-    if ttl.is_zero() || ttl > MAX_TOKEN_TTL {
-        let longest = MAX_TOKEN_TTL.as_secs();
-        return Err(Status::bad_request(format!("ttl_seconds must be between 1 and {longest}")));
-    }
-    if request.uses.is_some_and(|uses| uses == 0 || uses > MAX_TOKEN_USES) {
-        return Err(Status::bad_request(format!("uses must be between 1 and {MAX_TOKEN_USES}")));
-    }
-    Ok((ttl, request.uses))
 }

@@ -1,9 +1,14 @@
-//! Collects the facts about the host that the agent reports and relies on.
+//! The host's clock, randomness and disk, and the facts about it that the agent reports and relies on.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::agent::parts::MachineFacts;
 use crate::settings::{NodeSettings, RuntimeKind};
+use shoal_world::World;
+use shoal_world::clock::{Clock, SystemClock};
+use shoal_world::disk::real::RealDisk;
+use shoal_world::entropy::SystemEntropy;
 
 /// `runtime` is the name of the container runtime in use.
 pub(super) fn facts(settings: &NodeSettings, runtime: &str) -> MachineFacts {
@@ -27,4 +32,23 @@ pub(super) fn facts(settings: &NodeSettings, runtime: &str) -> MachineFacts {
         user_namespaces: matches!(runtime, "embedded" | "containerd" | "cri")
             && shoal_runtime::userns::is_supported(&[&settings.data, &settings.run]),
     }
+}
+
+pub(super) fn world() -> World {
+    World {
+        clock: clock(),
+        entropy: Arc::new(SystemEntropy::new()),
+        disk: Arc::new(RealDisk),
+        tasks: shoal_world::task::Tasks::default(),
+    }
+}
+
+/// Builds for tests may be told to be some days off.
+fn clock() -> Arc<dyn Clock> {
+    #[cfg(debug_assertions)]
+    if let Some(days) = std::env::var("SHOAL_TEST_CLOCK_DAYS").ok().and_then(|days| days.parse::<i64>().ok()) {
+        let origin = shoal_model::Timestamp(SystemClock.now().0 + days * 86_400_000_000);
+        return Arc::new(shoal_world::clock::VirtualClock::starting_at(origin));
+    }
+    Arc::new(SystemClock)
 }
