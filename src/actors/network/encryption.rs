@@ -60,16 +60,18 @@ impl PodEncryption {
         let this = self.clone();
         child.after(move || {
             let this = this.clone();
-            Box::pin(async move {
-                while this.lacks_node_routes() {
-                    sleep(ROUTES_POLL).await;
-                }
-            })
+            Box::pin(async move { this.wait_for_node_routes().await })
         })
     }
 
+    pub(super) async fn wait_for_node_routes(&self) {
+        while self.lacks_node_routes() {
+            sleep(ROUTES_POLL).await;
+        }
+    }
+
     /// The routes need no device, so a broken one delays nothing for long.
-    fn lacks_node_routes(&self) -> bool {
+    pub(super) fn lacks_node_routes(&self) -> bool {
         if *self.driver.plain.borrow() != PlainRoutes::Withdrawn || self.driver.has_routed.load(Ordering::Relaxed) {
             return false;
         }

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 
 use super::applied::{AppliedRules, WakeCause};
 use super::drain::ServiceExit;
+use super::encryption::PodEncryption;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::object::Object;
@@ -178,6 +179,8 @@ pub struct GuardedNetwork {
 pub struct Guards {
     /// At its beginning.
     pub policies: Arc<PolicyNetwork>,
+    /// Before it gets an address, if encryption is required.
+    pub encryption: PodEncryption,
     /// At its end.
     pub exit: ServiceExit,
 }
@@ -185,6 +188,14 @@ pub struct Guards {
 #[async_trait]
 impl PodNetwork for GuardedNetwork {
     async fn attach(&self, pod: &PodAttachment) -> Result<PodAddresses, Error> {
+        // This includes static pods. A pod that is already attached has the routes of the previous node process.
+        if let Some(guards) =
+            self.guards.get().filter(|guards| !pod.host_network && guards.encryption.lacks_node_routes())
+            && !self.inner.attached().await?.contains(&pod.pod_uid)
+        {
+            let routed = tokio::time::timeout(PATIENCE, guards.encryption.wait_for_node_routes()).await;
+            routed.map_err(|_| Error::System("the encrypted routes to other nodes are not set yet".into()))?;
+        }
         let attached = self.inner.attach(pod).await?;
         // The namespace of the pod network test has no Pod object for a policy to select.
         // A static pod cannot wait for the API. Policies apply once its mirror pod has the address.

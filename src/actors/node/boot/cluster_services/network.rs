@@ -155,7 +155,7 @@ impl ClusterServices<'_> {
                 peers: self.settings.mesh.peers,
                 within: network.drain_wait,
             };
-            let _ = self.guards.set(Guards { policies: policies.clone(), exit });
+            let _ = self.guards.set(Guards { policies: policies.clone(), encryption: encryption.clone(), exit });
             encryption.delay(policies.child())
         });
         let sleep = crate::sleep::mesh_child(&core.autoscalers, mesh);
