@@ -21,12 +21,14 @@ pub(super) fn describe_peer(status: TunnelStatus, mtu: u32) -> PeerTunnel {
         None | Some(TunnelProblem::SharedAddress { .. }) => TunnelPath::Connecting,
         Some(_) => TunnelPath::Down,
     };
+    // Only a relayed path is shown with its relay, whose address would otherwise appear to be the peer's.
+    let shows_hop = relay.is_none() || path == TunnelPath::Relayed;
     PeerTunnel {
         node: status.node,
         path,
         relay,
-        endpoint: status.endpoint,
-        last_handshake: status.last_handshake.map(|time| time.since(Timestamp(0)).as_secs()),
+        endpoint: status.endpoint.filter(|_| shows_hop),
+        last_handshake: status.last_handshake.filter(|_| shows_hop).map(|time| time.since(Timestamp(0)).as_secs()),
         mtu,
         problem: status.problem.as_ref().map(ToString::to_string),
     }
@@ -68,5 +70,26 @@ pub(super) fn log_changes(before: &TunnelReport, after: &TunnelReport) {
             problem = peer.problem.as_deref(),
             "the WireGuard path to a node changed"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broken_path_omits_the_endpoint_and_handshake_of_its_relay() {
+        for is_up in [false, true] {
+            let status = TunnelStatus {
+                path: wireguard::TunnelPath::Relay("voter".into()),
+                is_up,
+                is_encrypted: true,
+                endpoint: "192.0.2.1:7".parse().ok(),
+                last_handshake: Some(Timestamp(1)),
+                ..TunnelStatus::default()
+            };
+            let peer = describe_peer(status, 1420);
+            assert_eq!((peer.endpoint.is_some(), peer.last_handshake.is_some()), (is_up, is_up));
+        }
     }
 }
