@@ -58,7 +58,7 @@ pub enum TunnelProblem {
     /// The path between pods is not affected.
     #[error("its address {address} is also that of {node}, so pods cannot reach it there; change either address")]
     SharedAddress { address: IpAddr, node: String },
-    #[error("no WireGuard path works, although its node process responds; allow UDP port {port} to it or to a voter")]
+    #[error("its node process responds, but WireGuard does not; allow UDP port {port} on both nodes and the voters")]
     Blocked { port: u16 },
     #[error("neither WireGuard nor its node process responds; check that it is running and UDP port {port} is open")]
     Unreachable { port: u16 },
