@@ -169,7 +169,8 @@ mod tests {
     use super::*;
 
     const OPENED: &str = "-P FORWARD DROP\n-N SHOAL-FWD-shoal0\n-A FORWARD -j SHOAL-FWD-shoal0\n\
-        -A SHOAL-FWD-shoal0 -s 10.244.0.0/16 -j ACCEPT\n-A SHOAL-FWD-shoal0 -d 10.244.0.0/16 -j ACCEPT\n";
+        -A SHOAL-FWD-shoal0 -s 10.244.0.0/16 -j ACCEPT\n-A SHOAL-FWD-shoal0 -d 10.244.0.0/16 -j ACCEPT\n\
+        -A SHOAL-FWD-shoal0 -i shoal0.wg -j ACCEPT\n-A SHOAL-FWD-shoal0 -o shoal0.wg -j ACCEPT\n";
 
     fn open(listing: &str) -> Vec<String> {
         opening(listing, IpFamily::V4, &Rules::example())
@@ -187,6 +188,8 @@ mod tests {
                 ":SHOAL-FWD-shoal0 - [0:0]",
                 "-A SHOAL-FWD-shoal0 -s 10.244.0.0/16 -j ACCEPT",
                 "-A SHOAL-FWD-shoal0 -d 10.244.0.0/16 -j ACCEPT",
+                "-A SHOAL-FWD-shoal0 -i shoal0.wg -j ACCEPT",
+                "-A SHOAL-FWD-shoal0 -o shoal0.wg -j ACCEPT",
                 "-I FORWARD 1 -j SHOAL-FWD-shoal0",
             ];
             assert_eq!(open(listing), expected, "{listing}");
@@ -207,7 +210,7 @@ mod tests {
 
     #[test]
     fn outdated_rules_are_replaced_and_a_jump_behind_a_reject_is_moved() {
-        assert_eq!(open(&OPENED.replace("10.244.", "10.42.")).len(), 3);
+        assert_eq!(open(&OPENED.replace("10.244.", "10.42.")).len(), 5);
         let behind = OPENED.replace("-A FORWARD", "-A FORWARD -j REJECT\n-A FORWARD");
         assert_eq!(open(&behind), ["-D FORWARD -j SHOAL-FWD-shoal0", "-I FORWARD 1 -j SHOAL-FWD-shoal0"]);
     }

@@ -186,10 +186,10 @@ mod tests {
     #[test]
     fn only_a_chain_that_denies_by_default_is_opened() {
         let inserted = |policy, rules: &[&str]| table(policy, rules).open(&Rules::example()).lines().count();
-        assert_eq!(inserted("drop", &[]), 2);
-        assert_eq!(inserted("accept", &["ct state established accept", "reject with icmpx admin-prohibited"]), 2);
-        assert_eq!(inserted("accept", &["counter log prefix \"no accept: \" level info drop"]), 2);
-        assert_eq!(inserted("accept", &["goto zone"]), 2);
+        assert_eq!(inserted("drop", &[]), 4);
+        assert_eq!(inserted("accept", &["ct state established accept", "reject with icmpx admin-prohibited"]), 4);
+        assert_eq!(inserted("accept", &["counter log prefix \"no accept: \" level info drop"]), 4);
+        assert_eq!(inserted("accept", &["goto zone"]), 4);
         assert_eq!(inserted("accept", &["ip saddr @banned drop", "iifname \"eth0\" goto zone"]), 0);
         assert_eq!(inserted("drop", &["counter accept"]), 0);
     }

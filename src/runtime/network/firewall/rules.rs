@@ -3,6 +3,7 @@
 use shoal_node::net::policies::PROXY_MARK;
 
 use crate::network::options::NetworkOptions;
+use crate::network::routes::wireguard_name;
 use crate::network::{Cidr, IpFamily};
 use crate::nft::NftFamily;
 
@@ -84,9 +85,13 @@ impl Rules {
         let ip = NftFamily::of(family).ip;
         let from_pods = rule(format!("-s {cluster}"), format!("{ip} saddr {cluster}"));
         let to_pods = rule(format!("-d {cluster}"), format!("{ip} daddr {cluster}"));
+        // The tunnel also carries packets without a pod address, such as those to a `hostNetwork` endpoint.
+        let device = wireguard_name(&self.bridge);
+        let from_tunnel = rule(format!("-i {device}"), format!("iifname \"{device}\""));
+        let to_tunnel = rule(format!("-o {device}"), format!("oifname \"{device}\""));
         match hook {
             Hook::Input => self.input(pods, cluster),
-            Hook::Forward => vec![from_pods, to_pods],
+            Hook::Forward => vec![from_pods, to_pods, from_tunnel, to_tunnel],
             Hook::Output => vec![to_pods],
         }
     }

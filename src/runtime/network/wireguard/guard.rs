@@ -30,6 +30,8 @@ pub struct GuardRules<'a> {
     pub gateway: IpAddr,
     /// The UDP port of the device.
     pub port: u16,
+    /// The MTU of the device.
+    pub mtu: u32,
     /// Whether the stage is `Require`. Otherwise encryption is being switched on or off.
     pub is_required: bool,
 }
@@ -121,6 +123,7 @@ impl GuardRules<'_> {
         let bridge = &options.bridge;
         let device = wireguard_name(bridge);
         let icmp = self.icmp();
+        let mss = self.mtu.saturating_sub(if pods.family() == IpFamily::V4 { 40 } else { 60 });
         let other_marks = !(TUNNEL_MARK | PLAIN_MARK);
         let (required, switching) = self.stage_prefixes();
         format!(
@@ -132,6 +135,8 @@ impl GuardRules<'_> {
   }}
   chain arrival {{
     type filter hook prerouting priority raw - 10; policy accept;
+    # A host socket takes its segment size from the route before translation, which may not be the tunnel's.
+    iifname "{device}" tcp flags & (syn | rst) == syn tcp option maxseg size set {mss}
     iifname "{device}" goto from_tunnel
     {required}iifname "{bridge}" accept
     {required}{ip} saddr {cluster} iifname != "lo" drop

@@ -170,8 +170,14 @@ impl TunnelRoutes {
                 outcome = outcome.and(table.add_rule(priority, &attributes, cluster).await);
             }
         }
-        let rules =
-            GuardRules { options: &self.options, pods, gateway, port: self.port, is_required: input.is_required };
+        let rules = GuardRules {
+            options: &self.options,
+            pods,
+            gateway,
+            port: self.port,
+            mtu: self.mtu(),
+            is_required: input.is_required,
+        };
         outcome.and(state.write_guard(host, &rules, input.peers.as_deref()).await)?;
         for rule in stale_rules.into_values() {
             table.remove_rule(rule).await?;
