@@ -436,7 +436,9 @@ impl TunnelEngine {
         for (name, peer) in &self.peers {
             if let (Some(grant), Some(update)) = (self.grants.get(name), wanted.get_mut(&self.first_hop(peer))) {
                 update.allowed_ips.extend(&grant.pod_cidrs);
-                update.allowed_ips.extend(grant.addresses.iter().copied().map(Cidr::single));
+                // An unverified address keeps its route, so its packets are dropped and not sent in plain text.
+                let addresses = grant.addresses.iter().filter(|address| !peer.is_unverified(**address));
+                update.allowed_ips.extend(addresses.copied().map(Cidr::single));
             }
         }
         wanted

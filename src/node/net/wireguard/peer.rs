@@ -15,6 +15,8 @@ use super::status::{TunnelPath, TunnelProblem};
 
 /// Most relays that a node offers.
 pub(super) const MAX_RELAYS: usize = 16;
+/// Most source addresses that are remembered for a peer.
+const MAX_SOURCES: usize = 8;
 /// A node's name is a DNS subdomain.
 const MAX_NAME_BYTES: usize = 253;
 /// The probe interval in a small cluster, and for voters that may have to relay.
@@ -94,6 +96,8 @@ pub(super) struct TunnelPeer {
     pub confirmed: Option<(TunnelKey, Duration)>,
     working_endpoint: Option<SocketAddr>,
     needs_keepalive: bool,
+    /// The most recent public IPv4 addresses from which the peer has authenticated itself.
+    public_sources: Vec<IpAddr>,
     /// Whether authenticated packets arrived between the last two dumps.
     is_receiving: bool,
     /// Whether the mesh has failed as well since the direct path last worked.
@@ -138,6 +142,7 @@ impl TunnelPeer {
         } else {
             peer.direct.verify();
         }
+        peer.record_sources();
         peer
     }
 
@@ -176,6 +181,7 @@ impl TunnelPeer {
             self.working_endpoint = entry.endpoint;
             self.reset_requests();
         }
+        self.record_sources();
         // A path between public addresses may cross a stateful firewall, such as an IPv6 home router.
         let is_public = self.working_endpoint.is_some_and(|endpoint| !is_private(endpoint.ip()));
         self.needs_keepalive |= is_public || self.translated_endpoint().is_some();
@@ -333,6 +339,13 @@ impl TunnelPeer {
         Some(*other.and_then(|index| others.get(index)).unwrap_or(best))
     }
 
+    /// Whether a node that does not vote lists a public IPv4 address, but has been seen only at other ones. Such a node
+    /// could otherwise receive the pods' traffic to any server. IPv6 hosts commonly send from temporary addresses.
+    pub fn is_unverified(&self, address: IpAddr) -> bool {
+        let is_elsewhere = !self.public_sources.is_empty() && !self.public_sources.contains(&address);
+        is_elsewhere && is_public_v4(address) && !self.node.is_voter
+    }
+
     pub fn keepalive_seconds(&self) -> u16 {
         if self.needs_keepalive && self.path == TunnelPath::Direct { KEEPALIVE_SECONDS } else { 0 }
     }
@@ -343,7 +356,10 @@ impl TunnelPeer {
     }
 
     pub fn problem(&self, own: &OwnState, now: Duration) -> Option<TunnelProblem> {
-        let since = self.down_since.filter(|since| now >= *since + REPORT_AFTER)?;
+        let Some(since) = self.down_since.filter(|since| now >= *since + REPORT_AFTER) else {
+            let unverified = self.node.addresses.iter().find(|address| self.is_up() && self.is_unverified(**address));
+            return unverified.copied().map(TunnelProblem::UnverifiedAddress);
+        };
         let port = self.record.endpoint.map_or(self.record.port, |endpoint| endpoint.port());
         let responds = self.last_message.as_ref().is_some_and(|(_, at)| *at >= since && now < *at + own.interval * 8);
         Some(if responds { TunnelProblem::Blocked { port } } else { TunnelProblem::Unreachable { port } })
@@ -381,6 +397,16 @@ impl TunnelPeer {
     pub fn reset_requests(&mut self) {
         self.requests = 0;
         self.next_request = Duration::ZERO;
+    }
+
+    fn record_sources(&mut self) {
+        let Some(endpoint) = self.working_endpoint else { return };
+        for source in self.node.mesh_address.into_iter().chain([endpoint.ip()]) {
+            if is_public_v4(source) && !self.public_sources.contains(&source) {
+                self.public_sources.insert(0, source);
+                self.public_sources.truncate(MAX_SOURCES);
+            }
+        }
     }
 
     fn restart_search(&mut self) {
@@ -497,6 +523,11 @@ impl TunnelPeer {
     fn leads(&self, own: &OwnState) -> bool {
         own.name < self.node.name
     }
+}
+
+fn is_public_v4(address: IpAddr) -> bool {
+    // 100.64.0.0/10 is for carrier-grade NAT (RFC 6598).
+    matches!(address, IpAddr::V4(address) if !address.is_private() && !matches!(address.octets(), [100, 64..=127, ..]))
 }
 
 fn is_private(address: IpAddr) -> bool {

@@ -58,6 +58,9 @@ pub enum TunnelProblem {
     /// The path between pods is not affected.
     #[error("its address {address} is also that of {node}, so pods cannot reach it there; change either address")]
     SharedAddress { address: IpAddr, node: String },
+    /// The path between pods is not affected.
+    #[error("it sends from another public address, so pods cannot reach {0}; advertise the address that it sends from")]
+    UnverifiedAddress(IpAddr),
     #[error("its node process responds, but WireGuard does not; allow UDP port {port} on both nodes and the voters")]
     Blocked { port: u16 },
     #[error("neither WireGuard nor its node process responds; check that it is running and UDP port {port} is open")]
@@ -73,6 +76,7 @@ impl TunnelProblem {
             Self::InvalidRange => "InvalidRange",
             Self::OverlappingRange(_) => "OverlappingRange",
             Self::SharedAddress { .. } => "SharedAddress",
+            Self::UnverifiedAddress(_) => "UnverifiedAddress",
             Self::Blocked { .. } => "Blocked",
             Self::Unreachable { .. } => "Unreachable",
         }

@@ -358,6 +358,23 @@ fn conflicting_claim_takes_nothing_from_another_node() {
 }
 
 #[test]
+fn worker_gets_no_traffic_for_a_public_address_that_it_does_not_send_from() {
+    let foreign = [198, 51, 100, 1].into();
+    for uplink in [Public, KeptPorts(1)] {
+        let mut cluster = ModelCluster::new(0, true, &[Public, uplink]);
+        cluster.hosts[1].node.is_voter = false;
+        assert_heals(&mut cluster, 5);
+        let before = cluster.hosts[0].dump().remove(0).allowed_ips;
+        assert_eq!(before.len(), 3);
+        cluster.hosts[1].node.addresses.push(foreign);
+        assert_eq!(cluster.run(3_000), 0);
+        assert_eq!(cluster.hosts[0].dump()[0].allowed_ips, before);
+        assert!(cluster.hosts[0].engine.routes()[0].addresses.contains(&foreign));
+        assert_eq!(status(&cluster, 0, 1).problem, Some(TunnelProblem::UnverifiedAddress(foreign)));
+    }
+}
+
+#[test]
 fn record_is_decoded_only_if_it_is_well_formed() {
     let record = node(1).record.unwrap();
     let text = record.to_annotation();
