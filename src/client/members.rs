@@ -211,7 +211,7 @@ node-b   suspect   2             1.25ms       0.1.0     learner   -             
     #[test]
     fn encrypted_paths_follow_the_released_columns() {
         let now = Timestamp(100_000_000);
-        let words = |table: ObjectTable| table.render(false).split_whitespace().collect::<Vec<_>>().join(" ");
+        let words = |mut table: ObjectTable| table.render(false).split_whitespace().collect::<Vec<_>>().join(" ");
         let tunnel = json!({ "node": "b", "path": "relayed", "relay": "c", "lastHandshake": 88, "mtu": 1420 });
         let members = json!({ "items": [{ "name": "a" }, { "name": "b", "tunnel": tunnel }] });
         let all = words(table(&members, false, now));
