@@ -196,7 +196,7 @@ impl Cluster {
         match fault {
             "reboot" => state.reboot(),
             "lost key" => {
-                state.stored.iter_mut().for_each(|stored| stored.key = PrivateKey::generate(&*self.world.entropy))
+                state.stored.iter_mut().for_each(|stored| stored.key = PrivateKey::generate(&*self.world.entropy));
             }
             "old store" => {
                 machine.saved.is_enabled = false;
