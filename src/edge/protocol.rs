@@ -24,6 +24,7 @@ use crate::sockets::{NamedSockets, SocketName};
 use shoal_model::dns_config::DnsConfig;
 use shoal_model::message_pack::decode_named;
 use shoal_model::{ObjectKey, Revision};
+use shoal_node::net::names::NodeHosts;
 use shoal_node::net::services::delta::ServiceDelta;
 use shoal_route::failure::FailureReport;
 
@@ -121,6 +122,8 @@ pub struct TableUpdate {
     pub topology: Option<Topology>,
     /// The names of all namespaces, if they changed.
     pub namespaces: Option<BTreeSet<Arc<str>>>,
+    /// The names and addresses of all nodes, if they may have changed.
+    pub nodes: Option<NodeHosts>,
     /// Static DNS records, rewrites and stub domains, if they changed.
     pub dns_config: Option<DnsConfig>,
     /// The CAs of the API servers in PEM, if they may have changed.

@@ -188,6 +188,9 @@ impl EdgeServer {
         if let Some(namespaces) = &update.namespaces {
             zone.set_namespaces(namespaces.clone());
         }
+        if let Some(nodes) = &update.nodes {
+            zone.set_nodes(nodes.clone());
+        }
         if let Some(config) = &update.dns_config {
             zone.set_config(config.clone());
         }

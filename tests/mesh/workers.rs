@@ -62,9 +62,15 @@ fn a_worker_runs_pods_with_what_they_name_and_keeps_them_without_any_replica() {
         Ok(3)
     );
     wait_until("it finds a service", PATIENCE, || same(w.fetch("app", "web")?, "web".into()));
-    let rewrites = "--from-literal=rewrites=shop.test web.default.svc.cluster.local";
+    let rewrites = "--from-literal=rewrites=shop.test web.default.svc.cluster.local\nnode.test a";
     a.kubectl(&["create", "configmap", "cluster-dns", "--namespace=kube-system", rewrites]);
     wait_until("it applies a DNS rewrite", PATIENCE, || same(w.fetch("app", "shop.test")?, "web".into()));
+    for (pod, name, address) in [("app", "a.", a.ip), ("app", "node.test.", a.ip), ("web", "w.", w.ip)] {
+        wait_until("a node name resolves", PATIENCE, || {
+            let output = a.try_kubectl(&["exec", pod, "--", "nslookup", name])?;
+            if output.contains(&address.to_string()) { Ok(()) } else { Err(output) }
+        });
+    }
     a.kubectl(&["patch", "secret", "mine", "-p", r#"{"stringData":{"k":"second"}}"#]);
     wait_until("and its next version", PATIENCE, || same(read(&w, "/secret/k")?, "second".into()));
     let (at, container) =

@@ -14,6 +14,7 @@ use shoal_edge::protocol::{IngressUpdate, TableUpdate, Topology};
 use shoal_kube::resource::id;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_model::CollectTree as _;
+use shoal_plan::cluster::directory::NodeDirectory;
 use shoal_plan::net::acme;
 use shoal_plan::net::names::{self, DnsConfig};
 use shoal_plan::net::services::delta::ServiceDelta;
@@ -51,6 +52,8 @@ pub(super) struct TableSource {
     replaced: Option<Arc<IngressConfig>>,
     /// What was sent last; `None` if the next update must be a full one.
     topology: Option<Topology>,
+    /// The directory whose node names were sent last. A worker has no Node objects of its peers.
+    nodes: Arc<NodeDirectory>,
 }
 
 impl TableSource {
@@ -77,6 +80,7 @@ impl TableSource {
             sent: None,
             replaced: None,
             topology: None,
+            nodes: Arc::default(),
         }
     }
 
@@ -124,9 +128,12 @@ impl TableSource {
         let ingress = self.ingress_update();
         let has_changed = |resource| is_full || changes.objects.iter().any(|change| change.object.key.is(resource));
         let has_identity_changed = self.identity_changes.borrow_and_update().has_changed();
+        let have_nodes_changed = !Arc::ptr_eq(&self.nodes, snapshot.nodes());
+        self.nodes = Arc::clone(snapshot.nodes());
         TableUpdate {
             cluster_ca: (is_full || has_identity_changed).then(|| self.identity.bundle().pem()),
             namespaces: has_changed(id::NAMESPACES).then(|| names::namespaces(&snapshot)),
+            nodes: (is_full || have_nodes_changed).then(|| names::node_hosts(&self.nodes)),
             dns_config: has_changed(id::CONFIG_MAPS).then(|| dns_config(&snapshot)).flatten(),
             revision: snapshot.revision(),
             is_full,

@@ -36,6 +36,8 @@ pub struct Pending {
     owner: Name,
     /// Whether the client understands the AD flag (RFC 6840).
     wants_authentic_data: bool,
+    /// The records of the node that has the forwarded name. They are used if the upstream servers do not resolve it.
+    node_records: Option<Vec<NameRecord>>,
 }
 
 /// Answers `question`, and follows CNAME records while they stay in the zone.
@@ -69,6 +71,7 @@ pub fn resolve(
                     response,
                     owner,
                     wants_authentic_data,
+                    node_records: zone.node_records(name, record_kind(question.query_type)),
                 }));
             }
             Known::Alias(target) => {
@@ -101,6 +104,16 @@ impl Pending {
     /// The response to the client, given that of the upstream server, if any.
     pub fn complete(&self, upstream: Option<Message>) -> Message {
         let mut response = self.response.clone();
+        if let Some(records) = &self.node_records
+            && upstream.as_ref().is_none_or(|upstream| upstream.metadata.response_code != ResponseCode::NoError)
+        {
+            for record in records {
+                if let NameRecord::Address(address) = record {
+                    response.add_answer(Record::from_rdata(self.owner.clone(), TTL, address_data(*address)));
+                }
+            }
+            return response;
+        }
         // As in CoreDNS, the CNAME of an ExternalName Service is returned with NOERROR even if its target does not resolve.
         let has_alias = !response.answers.is_empty();
         let Some(upstream) = upstream else {

@@ -6,7 +6,7 @@
 mod reverse;
 mod service;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -15,6 +15,9 @@ use super::services::delta::ServiceDelta;
 use reverse::EndpointIndex;
 use shoal_model::CollectTree as _;
 use shoal_model::dns_config::{DnsConfig, NamePatterns};
+
+/// The addresses of nodes by name.
+pub type NodeHosts = BTreeMap<Arc<str>, Vec<IpAddr>>;
 
 /// The type of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +87,7 @@ pub struct DnsZone {
     services: Arc<Services>,
     endpoints: EndpointIndex,
     namespaces: Arc<BTreeSet<Arc<str>>>,
+    nodes: Arc<NodeHosts>,
     config: Arc<DnsConfig>,
 }
 
@@ -109,6 +113,17 @@ impl DnsZone {
     /// Replaces the names of the namespaces.
     pub fn set_namespaces(&mut self, namespaces: BTreeSet<Arc<str>>) {
         self.namespaces = Arc::new(namespaces);
+    }
+
+    /// Replaces the names and addresses of the nodes.
+    pub fn set_nodes(&mut self, nodes: NodeHosts) {
+        self.nodes = Arc::new(nodes);
+    }
+
+    /// The records of the node `name`; `None` if there is no such node, or if `kind` is not `A` or `AAAA`.
+    pub fn node_records(&self, name: &str, kind: RecordKind) -> Option<Vec<NameRecord>> {
+        let addresses = self.nodes.get(name).filter(|_| matches!(kind, RecordKind::V4 | RecordKind::V6))?;
+        Some(address_records(addresses.iter().copied(), kind))
     }
 
     /// Replaces the static records, rewrites and stub domains.
@@ -144,6 +159,13 @@ impl DnsZone {
             return Known::Records(address_records(addresses.iter().copied(), kind));
         }
         if !is_within(name, domain) {
+            // A node name with a dot is forwarded first, so that a node cannot hide a name of an outside domain.
+            if !name.contains('.')
+                && !self.config.stub_domains.contains_key(name)
+                && let Some(records) = self.node_records(name, kind)
+            {
+                return Known::Records(records);
+            }
             let address = reverse::address_of(name).filter(|_| kind == RecordKind::Pointer);
             return address.map_or(Known::Foreign, |address| reverse::resolve(self, domain, address));
         }

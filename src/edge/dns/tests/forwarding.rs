@@ -167,3 +167,19 @@ async fn proxy_lookups_use_search_domains_only_for_relative_names() {
         assert_eq!(format!("{:?}", server.server.lookup(&host).await), expected, "{name}");
     }
 }
+
+#[tokio::test]
+async fn node_name_with_a_dot_is_used_only_if_the_upstream_does_not_resolve_it() {
+    let resolving = scripted(|_, _, response| Some(response)).await;
+    let denying = scripted(|_, request, _| Some(answer::error(request, ResponseCode::NXDomain))).await;
+    for (upstream, address) in [(resolving, "192.0.2.1"), (denying, "10.0.0.7")] {
+        let server = TestServer::start("cluster.local").await;
+        server.configure(&[("stubDomains", &format!("corp.test {upstream}")), ("rewrites", "git.test a.corp.test")]);
+        let mut zone = server.server.zone();
+        zone.set_nodes(BTreeMap::from([(Arc::from("a.corp.test"), vec![IpAddr::from([10, 0, 0, 7])])]));
+        server.server.set_zone(zone);
+        for name in ["a.corp.test.", "git.test."] {
+            assert_eq!(server.lookup(name).await, format!("NoError, {name} {address}"));
+        }
+    }
+}

@@ -287,3 +287,30 @@ fn dns_aliases_resolve_in_their_namespace_and_hide_no_service() {
     check(&annotate("shop/a", "10.96.0.7", "My_DB, a.example,both,db,unready"), &table);
     check(&annotate("shop/a", "10.96.0.7", ""), &[("my_db.shop.svc.@", V4, "NXDOMAIN")]);
 }
+
+#[test]
+fn node_names_resolve_and_hide_no_other_name() {
+    let mut snapshot = shop();
+    let addresses = ["192.0.2.1", "192.0.2.2", "fd00::1"].map(|ip| json!({ "type": "InternalIP", "address": ip }));
+    for name in ["db", "pinned", "consul", "localhost", "example.com", "db.shop.svc.cluster.local", "a.cluster.local"] {
+        put(&mut snapshot, id::NODES, &format!("/{name}"), json!({ "status": { "addresses": addresses } }));
+    }
+    put(&mut snapshot, id::NODES, "/new", json!({}));
+    let data = json!({ "hosts": "192.0.2.9 pinned", "rewrites": "*.home.test db", "stubDomains": "consul 192.0.2.53" });
+    put(&mut snapshot, id::CONFIG_MAPS, "kube-system/cluster-dns", json!({ "data": data }));
+    let table = [
+        ("db", V4, "192.0.2.1"),
+        ("db", V6, "fd00::1"),
+        ("git.home.test", V4, "192.0.2.1"),
+        ("db", NameServer, "forward db to default"),
+        ("www.db", V4, "forward www.db to default"),
+        ("db.shop.svc.@", V4, "10.96.0.9"),
+        ("a.@", V4, "NXDOMAIN"),
+        ("pinned", V4, "192.0.2.9"),
+        ("consul", V4, "forward consul to consul"),
+        ("localhost", V4, "forward localhost to default"),
+        ("example.com", V4, "forward example.com to default"),
+        ("new", V4, "forward new to default"),
+    ];
+    check(&zone_of(&snapshot), &table);
+}
