@@ -22,6 +22,13 @@ const POD: &[Rule] = &[
 const CONTAINER: &[Rule] =
     &[("securityContext/windowsOptions", any, "Windows nodes are not supported; this field has no effect")];
 
+/// Annotations of the CNI `bandwidth` plugin. `~` stands for a slash in a name.
+const POD_METADATA: &[Rule] = &[
+    ("annotations/kubernetes.io~ingress-bandwidth", any, NO_BANDWIDTH_LIMIT),
+    ("annotations/kubernetes.io~egress-bandwidth", any, NO_BANDWIDTH_LIMIT),
+];
+const NO_BANDWIDTH_LIMIT: &str = "the built-in pod network does not limit bandwidth and ignores this annotation";
+
 /// Of kinds without a pod template; the path begins at the object.
 const OTHERS: &[(ResourceId, &[Rule])] = &[(
     id::PERSISTENT_VOLUMES,
@@ -86,16 +93,18 @@ static PODS: LazyLock<Node> = LazyLock::new(|| {
     for list in ["containers", "ephemeralContainers", "initContainers"] {
         pod.inner.insert(list.to_owned(), Node::of(CONTAINER));
     }
-    pod
+    let mut template = Node::with("spec", pod);
+    template.inner.insert("metadata".to_owned(), Node::of(POD_METADATA));
+    template
 });
 
 static KINDS: LazyLock<BTreeMap<ResourceId, Node>> = LazyLock::new(|| {
     let below = |names: &[&str]| names.iter().rev().fold(PODS.clone(), |node, name| Node::with(name, node));
-    let template = below(&["spec", "template", "spec"]);
+    let template = below(&["spec", "template"]);
     let workloads = WORKLOADS.map(|kind| (kind, template.clone()));
     let others = OTHERS.iter().map(|(kind, rules)| (*kind, Node::of(rules)));
-    let scheduled = below(&["spec", "jobTemplate", "spec", "template", "spec"]);
-    [(id::PODS, below(&["spec"])), (id::CRON_JOBS, scheduled)].into_iter().chain(workloads).chain(others).collect_tree()
+    let scheduled = below(&["spec", "jobTemplate", "spec", "template"]);
+    [(id::PODS, PODS.clone()), (id::CRON_JOBS, scheduled)].into_iter().chain(workloads).chain(others).collect_tree()
 });
 
 impl Node {
@@ -203,6 +212,17 @@ mod tests {
         for list in ["initContainers", "ephemeralContainers"] {
             let warnings = warned(("v1", "Pod"), json!({ "spec": { list: [added] } }));
             assert!(warnings.concat().starts_with(&format!("spec.{list}[0].securityContext.windowsOptions: ")));
+        }
+    }
+
+    #[test]
+    fn bandwidth_annotations_warn_on_pods_and_templates() {
+        for name in ["kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth"] {
+            let pod = json!({ "metadata": { "annotations": { name: "1M" } } });
+            let warning = format!("metadata.annotations[{name}]: {NO_BANDWIDTH_LIMIT}");
+            let workload = json!({ "spec": { "template": pod } });
+            assert_eq!(warned(("apps/v1", "Deployment"), workload), [format!("spec.template.{warning}")]);
+            assert_eq!(warned(("v1", "Pod"), pod), [warning]);
         }
     }
 
