@@ -261,7 +261,8 @@ impl TunnelPeer {
             self.relayed = Liveness::default();
             self.reset_requests();
         }
-        self.has_worked |= self.is_up();
+        // A probe's reply precedes the dump that shows the endpoint, on which the guard's rules for node addresses depend.
+        self.has_worked |= self.is_up() && (self.is_relayed() || self.working_endpoint.is_some());
         self.down_since = if self.is_up() { None } else { self.down_since.or(Some(now)) };
         is_changed
     }

@@ -184,8 +184,10 @@ impl GuardRules<'_> {
         let (required, switching) = self.stage_prefixes();
         format!(
             r#"  chain to_node_port {{
-    th sport {{ {port}{own_ports} }} return
-    th dport {{ {port}{own_ports} }} return
+    udp dport {port} return
+    # A set cannot be empty.
+    th sport {{ 0{own_ports} }} return
+    th dport {{ 0{own_ports} }} return
     {ip} saddr @own {ip} daddr @verified ct mark set ct mark | {TUNNEL_MARK} return
     # Another peer may not accept the source address, and only a new connection can get a different one.
     tcp flags & (syn | ack) != syn return
