@@ -356,6 +356,8 @@ pub struct ApiSettings {
 pub struct AgentSettings {
     /// Pods that fit on the node.
     pub max_pods: u32,
+    /// Whether Burstable pods may use swap.
+    pub limited_swap: bool,
     /// The port of the kubelet pages; 0 disables it.
     pub kubelet_port: u16,
     /// Images that are pulled at once.

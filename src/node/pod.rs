@@ -172,6 +172,9 @@ pub struct Resources {
     pub memory_limit_bytes: u64,
     /// `oom_score_adj` of a container, -1000..=1000; applied only where it does not lower the inherited value.
     pub oom_score_adj: i32,
+    /// The swap that the cgroup may use besides its memory. Not stored if absent, so older releases read the same record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub swap_bytes: Option<u64>,
 }
 
 /// Amounts in bytes, by page size in bytes.

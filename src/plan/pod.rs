@@ -52,6 +52,7 @@ mod source_cache;
 pub mod start_permission;
 pub mod static_pod;
 pub mod status;
+pub mod swap;
 pub mod trust_bundle;
 
 #[cfg(test)]

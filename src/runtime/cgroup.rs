@@ -60,6 +60,8 @@ pub struct GroupValues {
     pub memory_bytes: u64,
     /// Processes and threads.
     pub processes: Option<u64>,
+    /// The swap limit on cgroup v2. Zero forbids swap.
+    pub swap_bytes: Option<u64>,
 }
 
 /// Whether the unified hierarchy is the one in use.
@@ -74,6 +76,17 @@ pub fn has_controller(controller: &str) -> bool {
     }
     let names = fs::read_to_string(Path::new(MOUNT).join("cgroup.controllers")).unwrap_or_default();
     names.split_whitespace().any(|name| name == controller)
+}
+
+/// Whether the kernel limits the swap of a cgroup separately from its memory.
+pub fn limits_swap() -> bool {
+    let mut groups = fs::read_dir(MOUNT).into_iter().flatten().flatten();
+    groups.any(|group| group.path().join("memory.swap.max").exists())
+}
+
+/// The swap limit of the group on cgroup v2, if it has one.
+pub(crate) fn swap_limit(path: &Path) -> Option<u64> {
+    fs::read_to_string(directories(path).first()?.join("memory.swap.max")).ok()?.trim().parse().ok()
 }
 
 /// The directories of the group `path` (below the hierarchies' roots), one a hierarchy.
@@ -169,8 +182,7 @@ pub fn set(path: &Path, values: &GroupValues) -> io::Result<()> {
                 ("cpu.weight", weight(shares).to_string()),
                 ("cpu.max", format!("{} {PERIOD_US}", limit(values.quota, "max"))),
                 ("memory.max", limit(values.memory_bytes, "max")),
-                // Kubernetes lets no pod swap that did not ask for it.
-                ("memory.swap.max", "0".to_owned()),
+                ("memory.swap.max", values.swap_bytes.map_or_else(|| "max".to_owned(), |bytes| bytes.to_string())),
                 ("pids.max", processes),
             ],
         );

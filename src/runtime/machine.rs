@@ -90,6 +90,15 @@ pub fn memory_bytes() -> u64 {
     memory(&line_of("/proc/meminfo", "MemTotal:"))
 }
 
+/// The swap that pods can share under `LimitedSwap`. Logs a warning if there is none.
+pub fn swap_for_pods() -> u64 {
+    let bytes = if crate::cgroup::limits_swap() { memory(&line_of("/proc/meminfo", "SwapTotal:")) } else { 0 };
+    if bytes == 0 {
+        tracing::warn!("agent.swap_behavior has no effect: it needs active swap, and cgroup v2 with swap accounting");
+    }
+    bytes
+}
+
 /// What the machine has left now.
 pub fn room() -> MachineRoom {
     let number = |path: &str| text_of(path).parse::<u64>().unwrap_or(u64::MAX);

@@ -233,6 +233,7 @@ fn agent() -> AgentSettings {
         names: MachineNames::default(),
         seccomp_profiles: PathBuf::new(),
         max_pods: 110,
+        swap_bytes: 0,
         seccomp_default: true,
         allowed_sysctls: Vec::new(),
         devices: Default::default(),

@@ -197,6 +197,7 @@ fn facts(parts: &NodeStatusServices, health: Health) -> node::NodeFacts {
         reserved_cpu_millis: reserves.cpu_millis,
         reserved_memory_bytes: reserves.memory_bytes.saturating_add(reserves.least_free_memory),
         max_pods: settings.max_pods,
+        swap_bytes: settings.swap_bytes,
         devices: parts.devices.counts(),
         machine_id: machine.machine_id.clone(),
         system_uuid: machine.system_uuid.clone(),

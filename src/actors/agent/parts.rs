@@ -63,6 +63,8 @@ pub struct NodeSettings {
     pub seccomp_profiles: PathBuf,
     /// Most pods.
     pub max_pods: u32,
+    /// The swap that Burstable pods share; zero without `LimitedSwap`.
+    pub swap_bytes: u64,
     /// Whether containers that say nothing about seccomp get the default profile.
     pub seccomp_default: bool,
     /// Kernel parameters that pods may set beside the safe ones.

@@ -24,6 +24,7 @@ use shoal_plan::pod::env::{EnvBudget, Environment};
 use shoal_plan::pod::fields::SpecInputs;
 use shoal_plan::pod::huge_pages;
 use shoal_plan::pod::runtime_spec::{self, PinnedNamespaces};
+use shoal_plan::pod::swap::SwapPool;
 use shoal_plan::pod::{ActionFailure, PodEvent, env, etc, files, resources, security};
 use shoal_runtime::container::{Security, Stdin};
 use shoal_runtime::network::{HostPort, Protocol};
@@ -49,8 +50,14 @@ pub fn sandbox(site: &PodContext) -> Result<PodRuntimeSpec, Error> {
         uts: pins.uts_namespace,
         user: pins.user_namespace,
     });
-    runtime_spec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
-        .ok_or_else(|| Error::System("the pod's namespaces do not exist".to_owned()))
+    let mut spec = runtime_spec::of(&site.pod, hostname(site), pinned.unwrap_or_default())
+        .ok_or_else(|| Error::System("the pod's namespaces do not exist".to_owned()))?;
+    spec.resources.swap_bytes = swap_pool(site).of_pod(&site.pod);
+    Ok(spec)
+}
+
+fn swap_pool(site: &PodContext) -> SwapPool {
+    SwapPool { swap_bytes: site.parts.node.swap_bytes, memory_bytes: site.parts.node.machine.memory_bytes }
 }
 
 /// What `hostname` prints in the pod: with the node's network it has the node's name. One that is too long has no network, and no
@@ -179,7 +186,8 @@ pub async fn container(
     })?;
     let container = slot.container;
     let command = container.command.as_deref().unwrap_or_default();
-    let memory_bytes = site.parts.node.machine.memory_bytes;
+    let mut resources = resources::of_container(&site.pod, container, site.parts.node.machine.memory_bytes);
+    resources.swap_bytes = swap_pool(site).of_container(&site.pod, container);
     let spec = ContainerSpec {
         id: site.id(name, attempt),
         sandbox: sandbox(site).map_err(|error| config(error.to_string()))?,
@@ -188,7 +196,7 @@ pub async fn container(
         args: env::expand_all(container.args.as_deref().unwrap_or_default(), &env, &mut budget).map_err(config)?,
         working_dir: container.working_dir.clone().unwrap_or_default(),
         mounts,
-        resources: resources::of_container(&site.pod, container, memory_bytes),
+        resources,
         huge_pages: huge_pages::of_container(&site.pod, container),
         security: Security {
             seccomp_profile: seccomp_profile(site, container).await.map_err(config)?,

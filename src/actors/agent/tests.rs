@@ -178,6 +178,7 @@ fn settings() -> NodeSettings {
         names: MachineNames::default(),
         seccomp_profiles: "/seccomp".into(),
         max_pods: 110,
+        swap_bytes: 0,
         seccomp_default: true,
         allowed_sysctls: Vec::new(),
         devices: Default::default(),

@@ -334,6 +334,7 @@ fn agent(settings: &NodeSettings, place: &NodeMembership, ground: &Platform) -> 
         names: MachineNames::of_machine(),
         seccomp_profiles: settings.data.join("seccomp"),
         max_pods: settings.agent.max_pods,
+        swap_bytes: if settings.agent.limited_swap { shoal_runtime::machine::swap_for_pods() } else { 0 },
         seccomp_default: settings.agent.seccomp_default,
         allowed_sysctls: settings.agent.allowed_sysctls.clone(),
         devices: settings.agent.devices.clone(),

@@ -77,6 +77,7 @@ impl Settings {
 fn blank_agent() -> AgentSettings {
     AgentSettings {
         max_pods: 0,
+        limited_swap: false,
         kubelet_port: 0,
         parallel_pulls: 0,
         seccomp_default: true,

@@ -275,6 +275,12 @@ const SETTINGS: &[Setting] = &[
         parse::number(v, 1..=10_000).map(|pods| s.node.agent.max_pods = pods)
     }),
     one(
+        "agent.swap_behavior",
+        "NoSwap or LimitedSwap",
+        "`LimitedSwap` lets Burstable pods use the node's swap. It needs cgroup v2.",
+        |s, v| parse::choice(v, &[("NoSwap", false), ("LimitedSwap", true)]).map(|is| s.node.agent.limited_swap = is),
+    ),
+    one(
         "agent.kubelet_port",
         "number",
         "HTTPS port of the kubelet's read-only pages, such as `/metrics/cadvisor`, on the address of `listen`. 0 disables it.",

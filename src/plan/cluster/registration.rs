@@ -84,6 +84,8 @@ pub struct NodeFacts {
     pub devices: BTreeMap<String, crate::devices::DeviceCount>,
     /// Most pods.
     pub max_pods: u32,
+    /// The swap that pods may use.
+    pub swap_bytes: u64,
     /// Of `nodeInfo`.
     pub machine_id: String,
     /// Of `nodeInfo`.
@@ -304,6 +306,9 @@ fn status(facts: &NodeFacts) -> Map<String, Value> {
         "runtimeHandlers": crate::pod::handler::status(&facts.handlers, facts.user_namespaces),
     });
     let mut status = body.as_object().cloned().unwrap_or_default();
+    if let Some(info) = status.get_mut("nodeInfo").filter(|_| facts.swap_bytes > 0) {
+        crate::write::set_at(info, &["swap", "capacity"], facts.swap_bytes);
+    }
     status.extend((facts.kubelet_port != 0).then(|| daemon_endpoints(facts)));
     crate::devices::declare(&mut status, &facts.devices);
     status

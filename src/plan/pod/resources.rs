@@ -69,6 +69,7 @@ pub fn of_container(pod: &Pod, container: &Container, node_memory_bytes: u64) ->
         cpu_limit_millis: inherited("cpu"),
         memory_limit_bytes: inherited("memory").div_ceil(1000),
         oom_score_adj: oom_score_adj(pod, container, node_memory_bytes),
+        swap_bytes: None,
     }
 }
 
@@ -94,6 +95,7 @@ pub fn of_pod(pod: &Pod) -> Resources {
         cpu_limit_millis: limits("cpu"),
         memory_limit_bytes: limits("memory").div_ceil(1000),
         oom_score_adj: 0,
+        swap_bytes: None,
     }
 }
 
@@ -154,7 +156,7 @@ fn millis(amount: Option<Quantity>) -> Option<u64> {
 }
 
 /// Thousandths of what is requested; a limit without a request is a request.
-fn request(container: &Container, resource: &str) -> u64 {
+pub(super) fn request(container: &Container, resource: &str) -> u64 {
     let resources = container.resources.as_ref();
     let requests = resources.and_then(|resources| resources.requests.as_ref());
     amount(requests, resource).unwrap_or_else(|| limit(container, resource))
@@ -165,7 +167,7 @@ fn overhead(pod: &Pod, resource: &str) -> u64 {
     amount(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref()), resource).unwrap_or(0)
 }
 
-fn limit(container: &Container, resource: &str) -> u64 {
+pub(super) fn limit(container: &Container, resource: &str) -> u64 {
     amount(container.resources.as_ref().and_then(|resources| resources.limits.as_ref()), resource).unwrap_or(0)
 }
 

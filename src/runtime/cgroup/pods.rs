@@ -62,6 +62,7 @@ impl PodGroups {
             quota: quota_of(&pod.resources),
             memory_bytes: pod.resources.memory_limit_bytes,
             processes: self.processes,
+            swap_bytes: Some(pod.resources.swap_bytes.unwrap_or(0)),
         };
         set(&self.root.join(&group), &values)?;
         super::hugetlb::set(&self.root.join(&group), &pod.huge_pages)?;

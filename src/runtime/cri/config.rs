@@ -21,7 +21,7 @@ use super::messages::sandboxes::{PodSandboxConfig, PodSandboxMetadata};
 use super::records::CriPodRecord;
 use crate::container::{Mount, MountPropagation, Resources, Security, Stdin};
 use crate::images::reference::normalize;
-use crate::oci::resources::{quota_of, shares_of};
+use crate::oci::resources::{memory_and_swap, quota_of, shares_of, unified};
 use crate::oci::{self, HostFacts, defaults};
 use crate::{ContainerSpec, Error, Image, PodRuntimeSpec, cgroup, userns};
 use shoal_model::CollectTree as _;
@@ -117,8 +117,8 @@ pub fn container(spec: &ContainerSpec, inputs: &ContainerInputs<'_>) -> Result<C
     })
 }
 
-/// The CPU and memory values. With `forbids_swap`, the memory limit also covers swap.
-pub fn limits(resources: &Resources, forbids_swap: bool) -> LinuxContainerResources {
+/// The CPU and memory values. With `limits_swap`, a memory limit also limits swap.
+pub fn limits(resources: &Resources, limits_swap: bool) -> LinuxContainerResources {
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let memory = signed(resources.memory_limit_bytes);
     LinuxContainerResources {
@@ -126,7 +126,7 @@ pub fn limits(resources: &Resources, forbids_swap: bool) -> LinuxContainerResour
         cpu_quota: signed(quota_of(resources)),
         cpu_shares: signed(shares_of(resources)),
         memory_limit_in_bytes: memory,
-        memory_swap_limit_in_bytes: if forbids_swap { memory } else { 0 },
+        memory_swap_limit_in_bytes: if limits_swap && memory > 0 { memory_and_swap(resources) } else { 0 },
         ..LinuxContainerResources::default()
     }
 }
@@ -143,7 +143,7 @@ fn resources(spec: &ContainerSpec, host: &HostFacts) -> LinuxContainerResources 
     LinuxContainerResources {
         oom_score_adj: spec.resources.oom_score_adj.into(),
         hugepage_limits: huge_pages.collect(),
-        unified: host.oom_group.then(|| ("memory.oom.group".to_owned(), "1".to_owned())).into_iter().collect_tree(),
+        unified: unified(&spec.resources, host).into_iter().collect_tree(),
         ..limits(&spec.resources, host.cgroup_v2)
     }
 }

@@ -43,7 +43,9 @@ pub async fn pod(
     }
     check_memory(&record.cgroup, None, target.pod.memory_limit_bytes)?;
     for (container, size) in updates {
-        let linux = Some(config::limits(&with_size(Resources::default(), size), cgroup::is_v2()));
+        let group = container_cgroup(&record.cgroup, &container.listed.id);
+        let kept = Resources { swap_bytes: group.as_deref().and_then(cgroup::swap_limit), ..Resources::default() };
+        let linux = Some(config::limits(&with_size(kept, size), cgroup::is_v2()));
         let request = UpdateContainerResourcesRequest { container_id: container.listed.id, linux };
         containers.client.change_if_present("RuntimeService/UpdateContainerResources", &request).await?;
     }

@@ -25,18 +25,29 @@ pub fn resources(resources: &Resources, security: &Security, host: &HostFacts) -
         pids.set_limit(saturate(most));
         limits.set_pids(Some(pids));
     }
-    if host.oom_group {
-        // As with the kubelet, an OOM kill terminates the whole container, so it cannot stay ready without a worker.
-        limits.set_unified(Some([("memory.oom.group".to_owned(), "1".to_owned())].into()));
-    }
+    let files = unified(resources, host);
+    limits.set_unified((!files.is_empty()).then(|| files.into_iter().collect()));
     if resources.memory_limit_bytes > 0 {
         let limit = saturate(resources.memory_limit_bytes);
         let mut memory = LinuxMemory::default();
-        // No swap beyond the limit, as the kubelet's default; v1 hosts often lack swap accounting.
-        memory.set_limit(Some(limit)).set_swap(host.cgroup_v2.then_some(limit));
+        // Cgroup v1 hosts often lack swap accounting.
+        memory.set_limit(Some(limit)).set_swap(host.cgroup_v2.then_some(memory_and_swap(resources)));
         limits.set_memory(Some(memory));
     }
     limits
+}
+
+/// The files of cgroup v2 that a container gets by name.
+pub fn unified(resources: &Resources, host: &HostFacts) -> Vec<(String, String)> {
+    // As with the kubelet, an OOM kill terminates the whole container, so it cannot stay ready without a worker.
+    let oom_group = host.oom_group.then(|| ("memory.oom.group".to_owned(), "1".to_owned()));
+    let swap = resources.swap_bytes.map(|bytes| ("memory.swap.max".to_owned(), bytes.to_string()));
+    oom_group.into_iter().chain(swap).collect()
+}
+
+/// The limit of memory and swap together, as OCI and CRI take it.
+pub fn memory_and_swap(resources: &Resources) -> i64 {
+    saturate(resources.memory_limit_bytes.saturating_add(resources.swap_bytes.unwrap_or(0)))
 }
 
 /// The `hugepageLimits` that the host can enforce. OCI runtimes fail on any other.

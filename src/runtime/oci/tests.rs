@@ -150,6 +150,7 @@ fn limits_become_cgroup_values() {
         cpu_limit_millis,
         memory_limit_bytes,
         oom_score_adj: 1000,
+        swap_bytes: None,
     };
     check(|_| {}, "/linux/resources/cpu", json!({ "shares": 2 }));
     check(|_| {}, "/linux/resources/pids", json!({ "limit": 500 }));
@@ -328,4 +329,14 @@ fn an_oom_kill_terminates_the_whole_container_on_cgroup_v2() {
         json!(resources::resources(&Resources::default(), &Security::default(), &host)).get("unified").cloned()
     };
     assert_eq!([true, false].map(unified), [Some(json!({ "memory.oom.group": "1" })), None]);
+}
+
+#[test]
+fn swap_is_limited_with_and_without_a_memory_limit() {
+    for (memory_limit_bytes, swap, together) in [(100, 30, json!(130)), (0, 30, json!(null)), (0, 0, json!(null))] {
+        let values = Resources { memory_limit_bytes, swap_bytes: Some(swap), ..Resources::default() };
+        let found = json!(resources::resources(&values, &Security::default(), &HostFacts { cgroup_v2: true, ..host() }));
+        assert_eq!(found["memory"]["swap"], together);
+        assert_eq!(found["unified"]["memory.swap.max"], swap.to_string());
+    }
 }

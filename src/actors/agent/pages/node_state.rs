@@ -51,6 +51,7 @@ pub fn configz(node: &NodeSettings) -> String {
         "clusterDomain": node.cluster_domain,
         "clusterDNS": node.cluster_dns.as_slice(),
         "maxPods": node.max_pods,
+        "memorySwap": { "swapBehavior": if node.swap_bytes > 0 { "LimitedSwap" } else { "NoSwap" } },
         "podCIDR": node.pod_cidr,
         "podLogsDir": node.log_root.to_string_lossy(),
         "seccompDefault": node.seccomp_default,
