@@ -409,3 +409,19 @@ fn rotation_is_due_after_the_period_in_either_direction() {
     let is_due = |now| is_rotation_due(TunnelKey([255; 32]), Timestamp(0), Timestamp(now), Duration::from_millis(1));
     assert_eq!([750, 760].map(is_due), [false, true]);
 }
+
+#[test]
+fn switch_ends_only_after_the_peers_addresses_are_verified() {
+    for seed in 0..10 {
+        let mut cluster = ModelCluster::new(seed, false, &[Public; 3]);
+        cluster.run(1000 + seed * 100);
+        cluster.is_enabled = true;
+        for _ in 0..100 {
+            cluster.run(100);
+            for host in cluster.hosts.iter().filter(|host| host.engine.stage() == TunnelStage::Require) {
+                assert!(host.engine.routes().iter().all(|route| route.is_at_own_address), "seed {seed}");
+            }
+        }
+        assert_eq!(stages(&cluster), [TunnelStage::Require; 3]);
+    }
+}
