@@ -8,6 +8,7 @@ mod attach;
 mod attributes_class;
 mod claim;
 pub mod moves;
+mod nfs;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -106,12 +107,13 @@ impl Controller for PersistentVolumes {
     fn wakes(&self, changed: &[&Object], snapshot: &Snapshot) -> Vec<ObjectKey> {
         let keys = changed.iter().map(|object| &object.key).filter(|key| key.is(CLAIMS) || key.is(id::NODES));
         let keys: std::collections::BTreeSet<_> = keys.collect_tree();
+        let has_nodes = keys.iter().any(|key| key.is(id::NODES));
         let mut touched = Vec::new();
         for volume in volumes(snapshot).take_while(|_| !keys.is_empty()) {
             let claim = volume.claim.as_ref().map(|(claim, _)| claim);
             if volume.home.as_ref().is_some_and(|node| keys.contains(&ObjectKey::new(id::NODES, "", node))) {
                 touched.extend([&volume.object.key].into_iter().chain(claim).cloned());
-            } else if claim.is_some_and(|claim| keys.contains(claim)) {
+            } else if claim.is_some_and(|claim| keys.contains(claim)) || (has_nodes && nfs::awaits_node(volume.object)) {
                 touched.push(volume.object.key.clone());
             }
         }

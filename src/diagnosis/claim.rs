@@ -11,7 +11,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::select;
-use shoal_plan::storage::{SELECTED_NODE, local};
+use shoal_plan::storage::{SELECTED_NODE, local, nfs};
 
 const ADVICE: &[Advice] = &[
     ("multi-node", "AccessModeUnsupported", "Use a claim with ReadWriteOnce, or a class that supports shared access."),
@@ -132,6 +132,7 @@ fn pending_cause(facts: &Facts<'_>, claim: &Object, body: &Value) -> Option<Stri
     match text(&class, "/provisioner") {
         _ if waits_for_pod(claim, &class) => None,
         local::PROVISIONER => is_shared.then(|| "local volumes do not support multi-node access".to_owned()),
+        nfs::PROVISIONER => Some("no node has created its directory on the NFS export".to_owned()),
         "kubernetes.io/no-provisioner" => Some(no_volume),
         driver => matches!(facts.get(id::CSI_DRIVERS, "", driver), Lookup::Missing)
             .then(|| format!("no provisioner named {driver} has responded")),

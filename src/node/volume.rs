@@ -16,6 +16,8 @@ pub const STATIC_LOCAL: &str = "kubernetes.io/local-volume";
 pub const HOST_PATH: &str = "kubernetes.io/host-path";
 /// Driver of `nfs` volumes.
 pub const NFS: &str = "kubernetes.io/nfs";
+/// An annotation and attribute of a provisioned NFS volume. Unless it is `false`, deletion only renames the directory.
+pub const ARCHIVE_ON_DELETE: &str = "nfs.shoal.dev/archive-on-delete";
 /// Name of the volume behind `/dev/shm`, which every pod has; not a name that a pod can give.
 pub const SHARED_MEMORY: &str = ".shm";
 

@@ -11,6 +11,7 @@ pub mod disk_size;
 pub mod expansion;
 pub mod local;
 pub mod moves;
+pub mod nfs;
 pub mod node_volume;
 pub mod volume_snapshot;
 

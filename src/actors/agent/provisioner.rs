@@ -1,4 +1,4 @@
-//! The node's side of the `local` provisioner: makes and removes its volumes, as `plan::storage::local` says.
+//! The node's side of the local and NFS provisioners: makes and removes their volumes, as `plan::storage::local` says.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::cluster::restore::{self, scope::RestoreScope};
 use shoal_plan::storage::local::{self, VolumeTask};
-use shoal_plan::storage::node_volume;
+use shoal_plan::storage::{nfs, node_volume};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 
 /// Volumes that are made or removed at the same time.
@@ -73,6 +73,9 @@ async fn tend(parts: &VolumeServices, key: &ObjectKey) -> bool {
             let outcome = mounter::provision(parts, &source).await.map_err(|error| error.to_string());
             let events = local::claim_events(&volume, &outcome, &|key| Some(parts.objects.get(key)?.object()));
             (outcome.map(drop), events)
+        }
+        VolumeTask::Delete if nfs::is_assigned_to(&volume, &parts.node.name) => {
+            (mounter::delete(parts, &source).await.map_err(|error| error.to_string()), Vec::new())
         }
         VolumeTask::Delete => {
             let deleted = Box::pin(super::volume_trash::delete(parts, &volume, &source)).await;

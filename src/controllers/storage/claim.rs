@@ -14,7 +14,7 @@ use shoal_model::{CollectTree as _, ObjectKey, Quantity, Timestamp};
 use shoal_plan::select;
 use shoal_plan::storage::{
     CLAIM_PROTECTION, ClaimFacts, ClaimRef, NO_PROVISIONER, SELECTED_NODE, VolumeFacts, VolumeRef, data_source,
-    disk_size, expansion, local, waits_for_consumer,
+    disk_size, expansion, local, nfs, waits_for_consumer,
 };
 use shoal_plan::write::{annotate, patch};
 use shoal_plan::{Command, Snapshot, write};
@@ -62,6 +62,9 @@ pub(super) fn step(claim: &ClaimRef<'_>, snapshot: &Snapshot, now: Timestamp) ->
         Some(volume) if volume.is_kept_for(claim.object) => match (bind(claim, &volume)?, &volume.home) {
             (steps, Some(node)) if steps.is_empty() && claim.phase == "Bound" => {
                 tend_local(claim, &volume, node, snapshot, now)
+            }
+            (steps, None) if steps.is_empty() && claim.phase == "Bound" && nfs::owns(volume.object) => {
+                super::nfs::expand(claim, &volume)
             }
             (steps, _) => Ok(steps),
         },
@@ -116,6 +119,7 @@ fn provision(claim: &ClaimRef<'_>, snapshot: &Snapshot) -> Vec<Command> {
         Some(class) if waits_for_consumer(&class) && node.is_none() => {
             say("WaitForFirstConsumer", "waiting for first consumer to be created before binding")
         }
+        Some(class) if class.provisioner == nfs::PROVISIONER => super::nfs::provision(claim, &class, snapshot),
         Some(class) if class.provisioner == NO_PROVISIONER => {
             say("FailedBinding", "no persistent volumes available for this claim")
         }
@@ -174,7 +178,7 @@ fn bind(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec<Command>, De
     if !volume.is_bound_to(claim.object) {
         return Ok(vec![volume.reserve(claim)]);
     }
-    if volume.home.is_some() && local::state(volume.object) != Some(local::PROVISIONED) {
+    if (volume.home.is_some() || nfs::owns(volume.object)) && local::state(volume.object) != Some(local::PROVISIONED) {
         return Ok(Vec::new());
     }
     if claim.volume().is_none() || select::annotation(claim.object, BIND_COMPLETED).is_none() {

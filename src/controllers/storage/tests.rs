@@ -344,3 +344,54 @@ fn claim_protection_ends_with_an_unreadable_pod() {
     settle(&mut cluster);
     assert!(cluster.names(CLAIMS).is_empty());
 }
+
+fn nfs_cluster(parameters: &Value) -> TestCluster {
+    let class = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": { "name": "nfs" },
+        "provisioner": "nfs.shoal.dev", "reclaimPolicy": "Delete", "parameters": parameters,
+    });
+    let mut cluster = cluster(&[class, claim("x", json!({ "storageClassName": "nfs", "accessModes": ["ReadWriteMany"] }))]);
+    assert_eq!(cluster.names(VOLUMES).len(), 0, "older nodes cannot create the directory");
+    cluster.snapshot.set_input(shoal_plan::snapshot::NfsProvisioning);
+    cluster.edit(&ObjectKey::new(id::STORAGE_CLASSES, "", "nfs"), |class| class["allowVolumeExpansion"] = true.into());
+    settle(&mut cluster);
+    cluster
+}
+
+#[test]
+fn nfs_claim_is_bound_after_a_node_creates_its_directory() {
+    let mut cluster = nfs_cluster(&json!({ "server": "nas", "path": "/export/" }));
+    let assigned = |cluster: &TestCluster| all(cluster, VOLUMES, "/metadata/annotations/nfs.shoal.dev~1node");
+    assert_eq!(all(&cluster, VOLUMES, "/spec/nfs/path"), [format!("/export/default-x-{}", cluster.names(VOLUMES)[0])]);
+    assert_eq!(all(&cluster, CLAIMS, "/spec/volumeName"), [""]);
+    assert_eq!(assigned(&cluster), ["a"]);
+    cluster.pass(61);
+    settle(&mut cluster);
+    assert_eq!(assigned(&cluster), ["b"]);
+    assert_eq!(work(&mut cluster), [VolumeTask::Provision]);
+    assert_eq!(assigned(&cluster), [""]);
+
+    let key = ObjectKey::new(CLAIMS, "default", "x");
+    cluster.edit(&key, |claim| claim["spec"]["resources"]["requests"]["storage"] = "3Gi".into());
+    settle(&mut cluster);
+    assert_eq!(all(&cluster, CLAIMS, "/status/capacity/storage"), ["3Gi"]);
+    cluster.delete(&key, None, None);
+    assert_eq!(work(&mut cluster), [VolumeTask::Delete]);
+    assert_eq!(cluster.names(VOLUMES).len(), 0);
+}
+
+#[test]
+fn mistyped_nfs_class_leaves_no_volume() {
+    for (parameters, volumes) in [
+        (json!({ "server": "unreachable", "path": "/" }), 1),
+        (json!({ "path": "/" }), 0),
+        (json!({ "server": "nas", "path": "export" }), 0),
+        (json!({ "server": "nas", "path": "/", "archiveOnDelete": "no" }), 0),
+    ] {
+        let mut cluster = nfs_cluster(&parameters);
+        assert_eq!(cluster.names(VOLUMES).len(), volumes, "{parameters}");
+        cluster.delete(&ObjectKey::new(CLAIMS, "default", "x"), None, None);
+        settle(&mut cluster);
+        assert_eq!(cluster.names(VOLUMES).len(), 0, "{parameters}");
+    }
+}

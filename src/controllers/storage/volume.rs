@@ -10,7 +10,7 @@ use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::cluster::fencing;
 use shoal_plan::select;
 use shoal_plan::storage::moves::ActiveMove;
-use shoal_plan::storage::{BOUND_BY_CONTROLLER, ClaimFacts, PROVISIONED_BY, VOLUME_PROTECTION, VolumeRef, local};
+use shoal_plan::storage::{BOUND_BY_CONTROLLER, ClaimFacts, PROVISIONED_BY, VOLUME_PROTECTION, VolumeRef, local, nfs};
 use shoal_plan::write::patch;
 use shoal_plan::{Command, Plan, Snapshot, write};
 
@@ -24,6 +24,9 @@ pub(super) fn plan(
     let mut plan = moves::plan(volume.object, snapshot, now, rng)?;
     if plan.commands.is_empty() && ActiveMove::of(volume.object).is_none() {
         plan.commands = step(volume, snapshot, now)?;
+    }
+    if plan.commands.is_empty() && nfs::owns(volume.object) {
+        return super::nfs::assign(volume.object, snapshot, now);
     }
     Ok(plan)
 }
@@ -49,7 +52,7 @@ fn step(volume: &VolumeRef<'_>, snapshot: &Snapshot, now: Timestamp) -> Result<V
         _ => unreclaimable(volume).map_or(("Released", None), |why| ("Failed", Some(why))),
     };
     let is_empty = has_no_directory(volume, phase, snapshot);
-    let awaits_node = volume.home.is_some() && phase == "Released" && volume.reclaim == "Delete";
+    let awaits_node = (volume.home.is_some() || nfs::owns(object)) && phase == "Released" && volume.reclaim == "Delete";
     if let Some(command) = protect(object, VOLUME_PROTECTION, || !is_empty && (phase == "Bound" || awaits_node)) {
         return Ok(vec![command]);
     }
@@ -75,8 +78,11 @@ pub(super) fn is_away(node: &str, snapshot: &Snapshot) -> bool {
 
 /// Whether the object of a local volume stands for nothing: its directory was removed, will not be made, or has left with its node.
 fn has_no_directory(volume: &VolumeRef<'_>, phase: &str, snapshot: &Snapshot) -> bool {
-    let Some(node) = &volume.home else { return false };
     let is_unwanted = phase == "Released" && volume.reclaim == "Delete";
+    let Some(node) = &volume.home else {
+        // A volume that was never provisioned has no data, and its server may not exist.
+        return is_unwanted && nfs::owns(volume.object) && local::state(volume.object) != Some(local::PROVISIONED);
+    };
     match local::state(volume.object) {
         None => is_away(node, snapshot),
         Some(state) => {

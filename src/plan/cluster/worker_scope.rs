@@ -12,7 +12,7 @@ use super::registration::ADDRESSES;
 use crate::net::ingress::{NODE_LABEL, nodes, referenced_secrets};
 use crate::references::{References, is_created_by_node};
 use crate::storage::moves::ActiveMove;
-use crate::storage::{claim_name, local, volume_snapshot};
+use crate::storage::{claim_name, local, nfs, volume_snapshot};
 use shoal_kube::Typed as _;
 use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::object::managed_span;
@@ -78,7 +78,8 @@ pub fn audience(key: &ObjectKey, stored: &[u8]) -> Audience {
             let spec = PersistentVolumeSpec::from_value(at(&volume, "/spec")).ok();
             let home = spec.as_ref().and_then(local::home);
             let peer = ActiveMove::of_json(&volume).map(|active| active.other_node(home));
-            return Audience { shared: None, node: home.map(str::to_owned), peer };
+            let node = home.or(nfs::assigned_node(&volume)).map(str::to_owned);
+            return Audience { shared: None, node, peer };
         }
         _ => (None, None),
     };

@@ -7,3 +7,9 @@ use super::inputs::Input;
 pub struct NewResourcesServed;
 
 impl Input for NewResourcesServed {}
+
+/// Present once every node can create and remove the directories of NFS volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NfsProvisioning;
+
+impl Input for NfsProvisioning {}

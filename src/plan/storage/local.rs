@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
-use super::{ClaimRef, DEFAULT_CLASS, PROVISIONED_BY, VolumeFacts};
+use super::{ClaimRef, DEFAULT_CLASS, PROVISIONED_BY, VolumeFacts, nfs};
 use crate::select;
 use crate::write::annotate;
 use crate::{Command, write};
@@ -38,7 +38,12 @@ pub enum VolumeTask {
 impl VolumeTask {
     /// What `node` has to do about this version of a volume.
     pub fn of(volume: &Object, node: &str) -> Option<Self> {
-        let facts = VolumeFacts::of(volume).ok().filter(|_| is_on(volume, node))?;
+        Self::pending(volume).filter(|_| is_on(volume, node) || nfs::is_assigned_to(volume, node))
+    }
+
+    /// The task that a volume of a built-in provisioner waits for.
+    pub fn pending(volume: &Object) -> Option<Self> {
+        let facts = VolumeFacts::of(volume).ok()?;
         match state(volume) {
             None | Some(PROVISIONED | POPULATING)
                 if facts.phase == "Released" && facts.reclaim == "Delete" && facts.claim.is_some() =>
@@ -74,7 +79,11 @@ pub fn claim_events(
         "ProvisioningSucceeded",
         format!("Successfully provisioned volume {}", volume.key.name),
     );
-    let plain = "the volume is a directory on the node's disk without a project quota; its size is not enforced";
+    let plain = if nfs::owns(volume) {
+        "the volume is a directory of an NFS export; its size is not enforced"
+    } else {
+        "the volume is a directory on the node's disk without a project quota; its size is not enforced"
+    };
     match outcome {
         Ok(true) => vec![made],
         Ok(false) => vec![made, write::event(&claim, false, "SizeNotEnforced", plain)],

@@ -2,7 +2,8 @@
 
 use k8s_openapi::api::core::v1::{NFSVolumeSource, PersistentVolume, Volume};
 
-use super::{VolumeFacts, local};
+use super::{VolumeFacts, local, nfs};
+use crate::select;
 use shoal_kube::object::Object;
 pub use shoal_node::volume::{HOST_PATH, NFS, NodeVolume, STATIC_LOCAL};
 
@@ -33,7 +34,11 @@ pub fn of_persistent(stored: &Object) -> Result<NodeVolume, String> {
     } else if let Some(host) = spec.host_path {
         Ok(volume.with(HOST_PATH, &[("path", &host.path), ("type", &host.type_.unwrap_or_default())]))
     } else {
-        Ok(with_nfs(volume, &spec.nfs.ok_or("only csi, local, hostPath and nfs volumes can be mounted")?))
+        volume = with_nfs(volume, &spec.nfs.ok_or("only csi, local, hostPath and nfs volumes can be mounted")?);
+        if let Some(archives) = select::annotation(stored, nfs::ARCHIVE_ON_DELETE) {
+            volume.attributes.insert(nfs::ARCHIVE_ON_DELETE.to_owned(), archives.to_owned());
+        }
+        Ok(volume)
     }
 }
 

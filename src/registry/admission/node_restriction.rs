@@ -22,7 +22,7 @@ use shoal_plan::cluster::registration::initial::is_self_assignable;
 use shoal_plan::cluster::roles::CONTROL;
 use shoal_plan::net::services::balancer::{CONDITION, reason};
 use shoal_plan::pod::static_pod::standalone::needed_resource;
-use shoal_plan::storage::{local, volume_snapshot};
+use shoal_plan::storage::{local, nfs, volume_snapshot};
 use shoal_procedure::undo::resources::RECOVERY_REPORT;
 use shoal_store::Op;
 
@@ -154,7 +154,8 @@ fn own_pod(node: &str, pod: &Value) -> Result<(), String> {
 /// A node reports the state of a local volume that is on it, and its own part in a move.
 fn own_volume(node: &str, old: &Value, new: &Value) -> Result<(), String> {
     let spec = old.get("spec").and_then(|spec| Typed::from_value(spec).ok());
-    let state = (spec.as_ref().and_then(local::home) == Some(node)).then_some([local::STATE, RECOVERY_REPORT]);
+    let reporter = spec.as_ref().and_then(local::home).or(nfs::assigned_node(old));
+    let state = (reporter == Some(node)).then_some([local::STATE, RECOVERY_REPORT]);
     let own: Vec<&str> = state.into_iter().flatten().chain(super::volume_move::report_of(node, old)).collect();
     demand(!own.is_empty(), || "the volume is not on this node".into())?;
     unchanged(old, new, &["/metadata/labels", "/metadata/ownerReferences", "/metadata/finalizers", "/spec"])?;

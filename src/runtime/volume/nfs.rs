@@ -11,14 +11,37 @@ use super::persistent::unless_missing;
 use super::program::run_within;
 use super::{MountPaths, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
 use crate::{Error, mounts};
+use shoal_node::volume::ARCHIVE_ON_DELETE;
 
 /// How long a server may take.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+/// The limit of one attempt to change the export. A removal that takes longer continues in the next attempt.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(110);
+/// Mounts the export `$1` with the options `$2`, and enters it. It runs in its own mount namespace, so no mount is left.
+const ENTER_EXPORT: &str = r#"set -e
+fail() { echo "$1" >&2; exit 1; }
+command -v mount.nfs >/dev/null || fail "cannot run mount.nfs, which the node needs for this volume"
+timeout -s KILL 30 mount.nfs "$1" /tmp -n -o "$2" && [ "$(stat -fc %T /tmp)" = nfs ] || fail "mount.nfs did not mount $1"
+cd /tmp
+"#;
+/// NFS volumes have no `fsGroup`, so every user may write.
+const CREATE_DIRECTORY: &str = r#"umask 0; exec mkdir -p "./$3""#;
+const ARCHIVE_DIRECTORY: &str = r#"[ ! -e "./$3" ] || exec mv -T "./$3" "./archived-$3""#;
+const REMOVE_DIRECTORY: &str = r#"exec rm -rf "./$3""#;
 
 pub(super) struct NfsDriver;
 
 #[async_trait]
 impl VolumeDriver for NfsDriver {
+    async fn provision(&self, volume: &NodeVolume) -> Result<bool, Error> {
+        change_export(volume, CREATE_DIRECTORY).await.map(|()| false)
+    }
+
+    async fn delete(&self, volume: &NodeVolume) -> Result<(), Error> {
+        let archives = volume.attribute(ARCHIVE_ON_DELETE) != "false";
+        change_export(volume, if archives { ARCHIVE_DIRECTORY } else { REMOVE_DIRECTORY }).await
+    }
+
     async fn publish(&self, volume: &NodeVolume, publication: &Publication) -> Result<PublishedVolume, Error> {
         let (source, options) = arguments(volume, publication.read_only).map_err(Error::Config)?;
         let target = &publication.at.target;
@@ -53,6 +76,31 @@ impl VolumeDriver for NfsDriver {
     }
 }
 
+/// Runs `script` in the parent of the volume's directory, whose name is `$3`.
+async fn change_export(volume: &NodeVolume, script: &str) -> Result<(), Error> {
+    let (export, directory) = split_path(volume).map_err(Error::Config)?;
+    let mut parent = volume.clone();
+    parent.attributes.insert("path".to_owned(), export.to_owned());
+    parent.mount_options.retain(|option| option != "ro");
+    let (source, options) = arguments(&parent, false).map_err(Error::Config)?;
+    let script = format!("{ENTER_EXPORT}{script}");
+    run_within(CHANGE_TIMEOUT, "unshare", &[&"--mount", &"sh", &"-c", &script, &"sh", &source, &options, &directory])
+        .await
+        .map(drop)
+        .map_err(failed)
+}
+
+/// The export and the directory of a provisioned volume. A copied PersistentVolume must not reclaim the original's data.
+fn split_path(volume: &NodeVolume) -> Result<(&str, &str), String> {
+    let path = volume.attribute("path");
+    match path.rsplit_once('/').zip(volume.persistent_volume.as_ref()) {
+        Some(((export, directory), name)) if directory.ends_with(&format!("-{name}")) => {
+            Ok((if export.is_empty() { "/" } else { export }, directory))
+        }
+        _ => Err(format!("the directory {path} was not provisioned for this volume, so it is left unchanged")),
+    }
+}
+
 /// Source and options for `mount.nfs`. The server's name may be a pod author's, and must not become an option.
 fn arguments(volume: &NodeVolume, read_only: bool) -> Result<(String, String), String> {
     let (server, path) = (volume.attribute("server").trim_matches(['[', ']']), volume.attribute("path"));
@@ -78,6 +126,14 @@ fn failed(error: io::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_directory_with_the_name_of_the_volume_is_changed() {
+        for (path, export) in [("/x/a-pvc-1", Some("/x")), ("/a-pvc-1", Some("/")), ("/x/a-pvc-2", None), ("/a-pvc-1/..", None)] {
+            let volume = NodeVolume { persistent_volume: Some("pvc-1".into()), ..NodeVolume::default() };
+            assert_eq!(split_path(&volume.with("", &[("path", path)])).ok(), export.map(|export| (export, "a-pvc-1")));
+        }
+    }
 
     #[test]
     fn a_server_is_a_name_or_an_address_and_never_an_option() {

@@ -11,6 +11,7 @@ use crate::nodes::pod_host::IMAGE;
 use crate::workload::pause;
 use shoal_kube::json::{self, list, text};
 use shoal_plan::storage::local::PROVISIONER;
+use shoal_plan::storage::nfs;
 use shoal_runtime::volume::hollow::ATTACHABLE;
 use shoal_world::entropy::Rng;
 
@@ -51,7 +52,7 @@ pub async fn work(client: Client, nodes: usize, shared: Shared, mut rng: Rng) {
 async fn change(client: &Client, nodes: usize, rng: &mut Rng) -> Answer {
     let name = format!("{SCRATCH}{}", rng.random_range(0..3));
     let scratch = |spec: Value| json!({"metadata": {"name": name, "labels": {SCRATCH: ""}}, "spec": spec});
-    match rng.random_range(0..16) {
+    match rng.random_range(0..17) {
         0..4 => {
             let class = ["local", "local", "kept", "pool"].choose(rng).copied().unwrap_or_default();
             client.post(CLAIMS, scratch(claim(class, ONE_NODE))).await;
@@ -79,6 +80,14 @@ async fn change(client: &Client, nodes: usize, rng: &mut Rng) -> Answer {
             client.delete(&format!("{VOLUMES}/{}", name.unwrap_or("none")), Value::Null).await
         }
         12 => client.delete(&any(client, PODS, rng).await, json!({"gracePeriodSeconds": 0})).await,
+        // No pod uses this claim, because the audit allows a volume only one writing node.
+        13 => {
+            let name = format!("{SCRATCH}-nfs");
+            client.delete(&format!("{CLAIMS}/{name}"), Value::Null).await;
+            pause(rng, 1_000).await;
+            let metadata = json!({"name": name, "labels": {SCRATCH: ""}});
+            client.post(CLAIMS, json!({"metadata": metadata, "spec": claim("nfs", "ReadWriteMany")})).await
+        }
         _ => client.delete(&any(client, PODS, rng).await, Value::Null).await,
     }
 }
@@ -106,6 +115,9 @@ fn wanted() -> Vec<(String, Value)> {
     let db = json!({"replicas": 2, "podManagementPolicy": "Parallel", "volumeClaimTemplates": templates});
     let mut all =
         vec![("/apis/storage.k8s.io/v1/storageclasses".into(), kept), (format!("{APPS}/statefulsets"), set("db", db))];
+    let parameters = json!({"server": "nas", "path": "/"});
+    let shared = json!({"metadata": {"name": "nfs"}, "provisioner": nfs::PROVISIONER, "parameters": parameters});
+    all.push(("/apis/storage.k8s.io/v1/storageclasses".into(), shared));
     for (name, mode) in [("mover", ONE_NODE), ("single", ONE_POD)] {
         all.push((VOLUMES.into(), volume(name, name, mode)));
         all.push((CLAIMS.into(), object(name, claim(name, mode))));

@@ -10,7 +10,7 @@ use shoal_kube::resource::id;
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::settings::LiveValues;
-use shoal_plan::snapshot::{Input, NewResourcesServed, SilentNodes};
+use shoal_plan::snapshot::{Input, NewResourcesServed, NfsProvisioning, SilentNodes};
 use shoal_store as store;
 
 impl ObjectCache {
@@ -54,6 +54,9 @@ impl ObjectCache {
         if level >= store::level::KUBERNETES_1_37 && known.input::<NewResourcesServed>().is_none() {
             // The publisher of the cluster's ClusterTrustBundle watches one of these.
             self.set_input(NewResourcesServed, |all| all.list(id::CONFIG_MAPS, Some("kube-system")).cloned().collect());
+        }
+        if level >= store::level::RETURNING_NODES && known.input::<NfsProvisioning>().is_none() {
+            self.set_input(NfsProvisioning, |all| all.list(id::STORAGE_CLASSES, None).cloned().collect());
         }
         if level < store::level::FAILURE_POLICY || known.failure_policy().is_some() {
             return;

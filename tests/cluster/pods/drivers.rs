@@ -137,3 +137,39 @@ fn an_nfs_server_that_hangs_stops_only_its_own_pods() {
     node.kubectl(&["delete", "pods", "--all", "--timeout=90s"]);
     assert!(export.path().join("row").exists());
 }
+
+#[test]
+#[ignore = "needs an NFS server: scripts/soak vm-swap-nfs"]
+fn nfs_class_gives_each_claim_a_shared_directory() {
+    let (node, export) = (node_on(None), tempfile::tempdir_in("/srv/nfs").unwrap());
+    let class_and_claim = |name: &str, path: &str, more: &str| {
+        let claim = claim(&format!("storageClassName: {name}")).replace("name: data", &format!("name: {name}"));
+        format!(
+            "---\napiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {{name: {name}}}\nprovisioner: nfs.shoal.dev\n\
+             parameters: {{server: 127.0.0.1, path: {:?}, {more}}}\n{}",
+            export.path().join(path),
+            claim.replace("ReadWriteOnce", "ReadWriteMany")
+        )
+    };
+    let objects = [
+        class_and_claim("data", "", ""),
+        class_and_claim("scratch", "", "archiveOnDelete: 'false'"),
+        class_and_claim("mistyped", "absent", ""),
+        user("writer", CLAIMED, &format!("{MOUNTED}, securityContext: {{runAsUser: 7}}")),
+        user("reader", CLAIMED, MOUNTED),
+        user("other", "persistentVolumeClaim: {claimName: scratch}", MOUNTED),
+    ];
+    node.apply(&objects.concat());
+    says(&node, "writer", "echo kept >/data/row");
+    assert_eq!(says(&node, "reader", "cat /data/row"), "kept");
+    assert_eq!(says(&node, "other", "touch /data/own; ls /data"), "own");
+    hears(&node, "ProvisioningFailed", "mount.nfs did not mount");
+    assert_eq!(node.kubectl(&["get", "pvc", "-o=jsonpath={.items[*].status.phase}"]), "Bound Pending Bound");
+
+    let volume = node.kubectl(&["get", "pvc", "data", "-o=jsonpath={.spec.volumeName}"]);
+    node.kubectl(&["delete", "pods,pvc", "--all", "--timeout=300s"]);
+    node.eventually(&["get", "pv", "-o=name"], str::is_empty);
+    let left: Vec<_> = std::fs::read_dir(export.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
+    assert_eq!(left, [export.path().join(format!("archived-default-data-{volume}"))]);
+    assert_eq!(std::fs::read_to_string(left[0].join("row")).unwrap(), "kept\n");
+}

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{NodeSelectorTerm, PersistentVolume, PersistentV
 use k8s_openapi::api::storage::v1::StorageClass;
 
 use super::Lookup;
-use crate::storage::{ClaimFacts, NO_PROVISIONER, attachment, local};
+use crate::storage::{ClaimFacts, NO_PROVISIONER, attachment, local, nfs};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 
@@ -31,6 +31,9 @@ impl ClaimKind {
         let class = lookup(&ObjectKey::new(id::STORAGE_CLASSES, "", claim.class_name()));
         let class = class.and_then(|class| class.view::<StorageClass>().ok());
         let provisioner = class.as_ref().map_or(NO_PROVISIONER, |class| &class.provisioner);
+        if provisioner == nfs::PROVISIONER {
+            return Self::Shared;
+        }
         Self::of_driver(provisioner, claim.modes(), lookup)
     }
 
