@@ -38,7 +38,8 @@ fn containerd_applies_the_same_limits() {
 
 fn check_limited_swap(node: &Node) {
     let named = |name: &str, rest: &str| shell(SLEEP, rest).replace("name: main", &format!("name: {name}"));
-    let containers = [named("main", BURSTABLE), named("open", "resources: {requests: {memory: 56Mi}}"), named("none", "")];
+    let containers =
+        [named("main", BURSTABLE), named("open", "resources: {requests: {memory: 56Mi}}"), named("none", "")];
     node.apply(&[pod("mixed", "", &containers), pod("best-effort", "", &[shell(SLEEP, "")])].concat());
     let limit = |class: &str, pod: &str, child: &str| -> u64 {
         let uid = field(node, pod, ".metadata.uid");

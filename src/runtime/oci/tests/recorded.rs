@@ -39,8 +39,13 @@ fn restricted(inputs: &mut Inputs) {
 fn limits(inputs: &mut Inputs) {
     inputs.host.cgroup_v2 = true;
     inputs.host.oom_group = true;
-    inputs.container.resources =
-        Resources { cpu_request_millis: 250, cpu_limit_millis: 1500, memory_limit_bytes: 1 << 33, oom_score_adj: 900, swap_bytes: None };
+    inputs.container.resources = Resources {
+        cpu_request_millis: 250,
+        cpu_limit_millis: 1500,
+        memory_limit_bytes: 1 << 33,
+        oom_score_adj: 900,
+        swap_bytes: None,
+    };
     inputs.container.tty = true;
     inputs.container.working_dir = "/app".into();
     inputs.image.stop_signal = Some("SIGQUIT".into());
