@@ -55,6 +55,10 @@ pub enum VolumeJob {
     Recover { volume: JobVolume, claim: String, entry: i64, accept_data_loss: bool },
     /// Merges these catalogs of one namespace, in order, into its pushed images. The node must be a voter.
     RestoreImages(Vec<ImageCatalog>),
+    /// Measures a directory on the node, which an import may read.
+    ProbeDirectory(String),
+    /// Stages and installs data from another cluster. The stream then carries [`shoal_transfer::ImportPacket`]s.
+    Import(ImportJob),
 }
 
 impl VolumeJob {
@@ -76,6 +80,34 @@ pub struct RestoreOptions {
     pub saved_at: Option<Timestamp>,
     /// Whether replaced data is deleted if the trash cannot take it.
     pub accepts_loss: bool,
+}
+
+/// The import of one volume, which has no key.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ImportJob {
+    pub volume: JobVolume,
+    /// `NAMESPACE/NAME` of the volume's claim.
+    pub claim: String,
+    /// Whether existing data goes to the trash. Otherwise it fails the job.
+    pub overwrite: bool,
+    pub origin: ImportOrigin,
+}
+
+/// Where the data of an import comes from.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum ImportOrigin {
+    /// The client relays frames.
+    Sender { used_bytes: u64 },
+    /// An absolute path on the node.
+    Directory(String),
+}
+
+/// A directory that an import may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryProbe {
+    pub used_bytes: u64,
+    /// Whether a copy would share its blocks, and so need almost no space.
+    pub can_reflink: bool,
 }
 
 /// A volume of a job.
@@ -107,6 +139,8 @@ pub enum JobOutcome {
         displaced: Vec<String>,
         missing: Vec<String>,
     },
+    /// `None` if the directory does not exist.
+    Probed(Option<DirectoryProbe>),
 }
 
 /// The state of a node's disk.

@@ -23,6 +23,7 @@ mod extract;
 mod files;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+mod import;
 mod job;
 mod location;
 mod lock;
@@ -45,6 +46,8 @@ pub use catalog::BackupListing;
 pub use coordinator::{BackupCoordinator, BackupOrder, HostedVolume, MAX_PARALLEL_NODES, VolumeHosts};
 pub use error::Error;
 pub use files::{ByteRange, FileStore};
+pub use import::ImportLink;
+pub use job::{DirectoryProbe, ImportJob, ImportOrigin};
 pub use job::{JOB_VERSION, JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
 pub use location::{RepositoryLocation, RepositorySecrets};
 pub use manifest::{BackupManifest, OmittedVolume, SavedContent, SavedVolume, choose, holds_images, newest_versions};
@@ -54,4 +57,4 @@ pub use retention::{Expiry, FORGET_ADVICE, expired, expired_forgetting, expired_
 pub use s3::S3Location;
 pub use source::{ByteMeter, VolumeCapture};
 pub use volume::{PendingSnapshot, StartedSave, VolumeKey, VolumeRepository};
-pub use worker::{JobLink, serve_job};
+pub use worker::{JobLink, receive_job, serve_job, serve_received_job};

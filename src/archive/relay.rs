@@ -72,6 +72,8 @@ impl JobScope {
             VolumeJob::Survey(_)
             | VolumeJob::CheckTrash(_)
             | VolumeJob::Inventory
+            | VolumeJob::ProbeDirectory(_)
+            | VolumeJob::Import(_)
             | VolumeJob::Recover { .. }
             | VolumeJob::RestoreImages(_) => &[],
             VolumeJob::Save { volumes, .. } => volumes.as_slice(),

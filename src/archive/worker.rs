@@ -34,7 +34,24 @@ pub async fn serve_job<F>(mut stream: Box<dyn JobStream>, work: impl FnOnce(Volu
 where
     F: Future<Output = Result<JobOutcome, String>>,
 {
-    let job = timeout(JOB_TIMEOUT, receive(&mut *stream)).await??;
+    let job = receive_job(&mut *stream).await?;
+    serve_received_job(stream, job, work).await
+}
+
+/// The first half of [`serve_job`].
+pub async fn receive_job(stream: &mut dyn JobStream) -> io::Result<VolumeJob> {
+    timeout(JOB_TIMEOUT, receive(stream)).await?
+}
+
+/// The second half of [`serve_job`].
+pub async fn serve_received_job<F>(
+    mut stream: Box<dyn JobStream>,
+    job: VolumeJob,
+    work: impl FnOnce(VolumeJob, JobLink) -> F,
+) -> io::Result<()>
+where
+    F: Future<Output = Result<JobOutcome, String>>,
+{
     let (requests, mut pending) = mpsc::channel(1);
     let link = JobLink { requests, unreported_bytes: Arc::default() };
     let unreported = link.unreported_bytes.clone();

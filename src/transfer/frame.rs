@@ -101,3 +101,12 @@ impl FrameCodec {
         message_pack::decode(&self.plain).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }
+
+/// For a pass that only hashes.
+pub(crate) struct Discard;
+
+impl FrameSink for Discard {
+    fn send(&mut self, _: CopyFrame) -> io::Result<()> {
+        Ok(())
+    }
+}

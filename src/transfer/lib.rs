@@ -9,6 +9,7 @@
 mod attributes;
 mod entry;
 mod frame;
+mod import;
 mod manifest;
 mod pass;
 mod reserved;
@@ -23,15 +24,21 @@ mod walk;
 use std::io;
 use std::path::Path;
 
+use frame::Discard;
+
 pub use attributes::is_portable_attribute;
 pub use entry::{MAX_DEPTH, OpenEntry, Stamp};
 pub use frame::{CopyFrame, FrameCodec, FrameSink, MAX_FRAME_BYTES};
+pub use import::packet::{HEARTBEAT_INTERVAL, IMPORT_VERSION, MAX_OPEN_IMPORTS, SILENCE_TIMEOUT};
+pub use import::packet::{ImportMessage, ImportPacket, ImportPass, ImportProgress, PassSummary, SentPass};
+pub use import::sender::{SENDER_COMMAND, run_sender};
+pub use import::staged::{SpaceCheck, StagedImport};
 pub use manifest::TreeDigest;
 pub use pass::PassReport;
 pub use reserved::{reserve, reserved_ranges};
 pub use source::{CopySource, OmittedFiles};
 pub use survey::{quiet_stamp, used_bytes, used_bytes_without};
-pub use target::{CopyTarget, LimitedTarget};
+pub use target::{CopyTarget, LimitedTarget, has_reflinks};
 pub use walk::{WalkedEntry, walk};
 
 /// Copies data that nothing writes to, and makes the copy durable.
@@ -48,12 +55,4 @@ pub fn digest(path: &Path, is_cancelled: &dyn Fn() -> bool) -> io::Result<TreeDi
     let mut source = CopySource::open(path)?;
     source.pass(&mut Discard, is_cancelled)?;
     Ok(source.digest())
-}
-
-struct Discard;
-
-impl FrameSink for Discard {
-    fn send(&mut self, _: CopyFrame) -> io::Result<()> {
-        Ok(())
-    }
 }

@@ -30,6 +30,7 @@ const MAX_LEASED_FILES: usize = 512;
 pub struct PassContext {
     pub is_legacy: bool,
     pub is_frozen: bool,
+    pub trusts_stamps: bool,
     pub omitted: Arc<BTreeSet<Stamp>>,
     /// The files that had a write lease. No process can take another while they are open.
     leased: Vec<File>,
@@ -185,7 +186,7 @@ impl Pass<'_> {
     }
 
     fn start(&mut self, entry: &OpenEntry, old: Option<&Sent>) -> io::Result<StartedEntry> {
-        let stamp = entry.reliable_stamp()?;
+        let stamp = if self.context.trusts_stamps { Some(entry.stamp()) } else { entry.reliable_stamp()? };
         self.report.has_recent_writes |= stamp.is_none();
         self.report.has_changes |= old.and_then(|old| old.stamp) != Some(entry.stamp());
         let attributes = Attributes::read(entry, self.context.is_legacy)?;

@@ -45,6 +45,12 @@ impl CopySource {
         self
     }
 
+    /// For data that only this process writes, between passes: even a recent file is read again only if its stamp changes.
+    pub(crate) fn trusting_stamps(mut self) -> Self {
+        self.context.trusts_stamps = true;
+        self
+    }
+
     /// Later passes fail with [`io::ErrorKind::ResourceBusy`] at a lease, which a frozen process cannot give up.
     pub fn expect_frozen_writers(&mut self) {
         self.context.is_frozen = true;

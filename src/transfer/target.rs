@@ -151,6 +151,11 @@ impl CopyTarget {
             }
             Edit::HardLink(first) => {
                 let first = self.locate(&first)?;
+                // Linking again would change the file's stamp, and a verification would read it again.
+                let inode = first.entry()?.metadata.ino();
+                if at.directory.child(&at.name)?.is_some_and(|entry| entry.metadata.ino() == inode) {
+                    return Ok(());
+                }
                 at.remove()?;
                 fs::hard_link(first.path(), at.path())
             }
@@ -269,6 +274,14 @@ impl Location {
             None => Ok(()),
         }
     }
+}
+
+/// Whether files in the file system of `directory` can share blocks.
+pub fn has_reflinks(directory: &Path) -> bool {
+    let create = || File::options().read(true).write(true).custom_flags(libc::O_TMPFILE).open(directory);
+    let (Ok(source), Ok(target)) = (create(), create()) else { return false };
+    // SAFETY: the request takes two open descriptors.
+    unsafe { libc::ioctl(target.as_raw_fd(), libc::FICLONE, source.as_raw_fd()) == 0 }
 }
 
 /// Only a hint. It does not wait, so it consumes no write error that a later sync must report.

@@ -86,6 +86,11 @@ impl ClusterConfig {
         self.registry.store().barrier().await.map_err(|error| Status::internal(error.to_string()))
     }
 
+    /// The cluster's feature level, as this replica knows it.
+    pub fn feature_level(&self) -> u32 {
+        self.registry.store().level()
+    }
+
     /// A ConfigMap or Secret, as this node has it.
     ///
     /// # Errors

@@ -127,7 +127,7 @@ impl Members {
 #[async_trait]
 impl ClusterAdmin for Members {
     async fn open_volume_job(&self, node: &str) -> Result<shoal_mesh::fabric::Duplex, Status> {
-        super::volume_jobs::open(&self.mesh, node).await
+        super::volume_jobs::open(&self.mesh, node, self.cluster_config.feature_level()).await
     }
 
     async fn members(&self) -> Result<Value, Status> {

@@ -1,5 +1,6 @@
-//! A node's part in backups and restores of its local volumes. Each job arrives on a stream of the mesh.
+//! A node's part in backups, restores and imports of its local volumes. Each job arrives on a stream of the mesh.
 
+mod import;
 mod recover;
 mod restore;
 mod save;
@@ -11,11 +12,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::pushed_images::PushedImages;
 use crate::pushed_images::backup::ImageJobs;
-use shoal_archive::{JOB_VERSION, JobLink, JobOutcome, JobVolume, VolumeJob, VolumeRepository, serve_job};
+use shoal_archive::{ImportJob, ImportLink, JobStream, receive_job, serve_received_job};
+use shoal_archive::{JOB_VERSION, JobLink, JobOutcome, JobVolume, VolumeJob, VolumeRepository};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -28,6 +30,8 @@ use shoal_model::{NodeId, ObjectKey, Revision};
 use shoal_plan::storage::local::PROVISIONER;
 use shoal_plan::storage::node_volume;
 use shoal_runtime::volume::{LocalVolumes, NodeVolume, TrashRequest};
+use shoal_store::level;
+use shoal_transfer::{ImportMessage, MAX_OPEN_IMPORTS};
 use shoal_world::clock::Clock;
 use shoal_world::task::spawn_bounded;
 
@@ -48,11 +52,20 @@ pub struct VolumeJobs {
     images: Arc<ImageJobs>,
 }
 
+/// The stream of one job.
+struct OpenJob {
+    jobs: VolumeJobs,
+    /// The feature level, which a worker knows only from the voter. Zero from an older release.
+    cluster_level: u32,
+}
+
 struct VolumeWorker {
     local: Arc<LocalVolumes>,
     clock: Arc<dyn Clock>,
     /// A node transfers one job at a time, which limits its memory and the space for copies.
     turn: Mutex<()>,
+    /// Imports take no turn, because each stays open until all volumes are copied.
+    imports: Semaphore,
 }
 
 /// Accepts jobs from the voters, and removes the copies that an earlier node process left.
@@ -62,7 +75,8 @@ pub fn export(
     clock: Arc<dyn Clock>,
     images: Arc<PushedImages>,
 ) -> VolumeJobs {
-    let worker = local.map(|local| Arc::new(VolumeWorker { local, clock, turn: Mutex::default() }));
+    let imports = Semaphore::new(MAX_OPEN_IMPORTS);
+    let worker = local.map(|local| Arc::new(VolumeWorker { local, clock, turn: Mutex::default(), imports }));
     if let Some(worker) = worker.clone().filter(|worker| worker.local.area_path(COPIES).exists()) {
         spawn_bounded(async move {
             let _turn = worker.turn.lock().await;
@@ -75,9 +89,10 @@ pub fn export(
 }
 
 /// Opens a stream for one job on `node`.
-pub async fn open(mesh: &Mesh, node: &str) -> Result<Duplex, Status> {
+pub async fn open(mesh: &Mesh, node: &str, cluster_level: u32) -> Result<Duplex, Status> {
+    let header = Bytes::copy_from_slice(&cluster_level.to_be_bytes());
     let address = Address::new(&NodeId(node.into()), ACTOR);
-    let message = match mesh.open(&address, Class::Bulk, JOB_VERSION, Bytes::new(), OPEN_TIMEOUT).await {
+    let message = match mesh.open(&address, Class::Bulk, JOB_VERSION, header, OPEN_TIMEOUT).await {
         Ok((_, stream)) => return Ok(stream),
         Err(CallError::Refused(Rejection::UnknownActor(_))) => "the node is starting, or runs an older release".into(),
         Err(error) => error.to_string(),
@@ -88,35 +103,81 @@ pub async fn open(mesh: &Mesh, node: &str) -> Result<Duplex, Status> {
 impl VolumeJobs {
     /// Whether a job is transferring a volume.
     pub fn is_busy(&self) -> bool {
-        self.images.is_busy() || self.worker.as_ref().is_some_and(|worker| worker.turn.try_lock().is_err())
+        self.images.is_busy() || self.worker.as_deref().is_some_and(VolumeWorker::is_busy)
     }
 }
 
 #[async_trait]
 impl Streams for VolumeJobs {
-    async fn open(&self, _: &NodeId, _: u16, _: Bytes) -> Result<Box<dyn Stream>, Rejection> {
-        Ok(Box::new(self.clone()))
+    async fn open(&self, _: &NodeId, _: u16, header: Bytes) -> Result<Box<dyn Stream>, Rejection> {
+        let cluster_level = header.first_chunk::<4>().copied().map_or(0, u32::from_be_bytes);
+        Ok(Box::new(OpenJob { jobs: self.clone(), cluster_level }))
     }
 }
 
 #[async_trait]
-impl Stream for VolumeJobs {
+impl Stream for OpenJob {
     async fn serve(self: Box<Self>, duplex: Duplex) {
         let stream = Box::new(tokio::io::join(duplex.receive, duplex.send));
-        let work = move |job: VolumeJob, link| async move {
-            if job.is_for_images() {
-                return Box::pin(self.images.run(job, link)).await.map_err(|error| error.to_string());
-            }
-            if self.worker.is_none() && matches!(job, VolumeJob::Inventory) {
-                return Ok(JobOutcome::Inventory(Vec::new()));
-            }
-            let worker = self.worker.ok_or("this node stores no volume data")?;
-            worker.run(job, link).await.map_err(|error| error.to_string())
-        };
         // This future is dropped with the connection, and the job must still clean up.
-        if let Ok(Err(error)) = spawn_bounded(serve_job(stream, work)).await {
+        if let Ok(Err(error)) = spawn_bounded((*self).run(stream)).await {
             tracing::warn!(%error, "a backup or restore of a volume was interrupted");
         }
+    }
+}
+
+impl OpenJob {
+    async fn run(self, mut stream: Box<dyn JobStream>) -> io::Result<()> {
+        let job = receive_job(&mut *stream).await?;
+        if let VolumeJob::Import(job) = job {
+            Box::pin(self.serve_import(job, ImportLink::new(stream))).await;
+            return Ok(());
+        }
+        let VolumeJobs { worker, images } = self.jobs;
+        let work = move |job: VolumeJob, link| async move {
+            if job.is_for_images() {
+                return Box::pin(images.run(job, link)).await.map_err(|error| error.to_string());
+            }
+            if worker.is_none() && matches!(job, VolumeJob::Inventory) {
+                return Ok(JobOutcome::Inventory(Vec::new()));
+            }
+            let worker = worker.ok_or("this node stores no volume data")?;
+            worker.run(job, link).await.map_err(|error| error.to_string())
+        };
+        serve_received_job(stream, job, work).await
+    }
+
+    async fn serve_import(&self, job: ImportJob, mut link: ImportLink) {
+        let last = match self.import(&job, &mut link).await {
+            Ok(trash_entry) => {
+                tracing::info!(volume = job.volume.name, "installed the data of an imported volume");
+                ImportMessage::Installed { trash_entry }
+            }
+            Err(error) => {
+                tracing::warn!(volume = job.volume.name, %error, "failed to import a volume");
+                ImportMessage::Failed(error.to_string())
+            }
+        };
+        link.close_with(&last).await;
+    }
+
+    async fn import(&self, job: &ImportJob, link: &mut ImportLink) -> JobResult<Option<i64>> {
+        if self.cluster_level < level::RETURNING_NODES {
+            return Err("the cluster's upgrade is not finalized".into());
+        }
+        let worker = self.jobs.worker.as_ref().ok_or("this node stores no volume data")?;
+        let too_many = |_| format!("a node imports at most {MAX_OPEN_IMPORTS} volumes at once; use --namespace");
+        let _permit = worker.imports.try_acquire().map_err(too_many)?;
+        let volume = decode(&job.volume)?;
+        let check_not_moving = &|| worker.check_not_moving(&volume);
+        let incoming = import::IncomingVolume {
+            local: &worker.local,
+            clock: &*worker.clock,
+            volume: &volume,
+            job,
+            check_not_moving,
+        };
+        incoming.run(link).await
     }
 }
 
@@ -139,6 +200,8 @@ impl VolumeWorker {
                 Ok(JobOutcome::FitsTrash(self.local.fits_trash(&volumes).await?))
             }
             VolumeJob::RestoreImages(_) => Err("the job is not for a volume".into()),
+            VolumeJob::Import(_) => Err("an import needs its own stream".into()),
+            VolumeJob::ProbeDirectory(path) => import::probe(&self.local, &path).await.map(JobOutcome::Probed),
             VolumeJob::Inventory => Ok(JobOutcome::Inventory(self.local.inventory().await?)),
             VolumeJob::Recover { volume, claim, entry, accept_data_loss } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;
@@ -148,6 +211,10 @@ impl VolumeWorker {
                 Ok(JobOutcome::Recovered(recover::run(&self.local, &volume, entry, request).await?))
             }
         }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.turn.try_lock().is_err() || self.imports.available_permits() < MAX_OPEN_IMPORTS
     }
 
     async fn remove(&self, path: &Path) {

@@ -145,6 +145,8 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
         VolumeJob::Survey(_)
         | VolumeJob::CheckTrash(_)
         | VolumeJob::Inventory
+        | VolumeJob::ProbeDirectory(_)
+        | VolumeJob::Import(_)
         | VolumeJob::Recover { .. }
         | VolumeJob::RestoreImages(_) => Err(Error::Invalid("unexpected job".into())),
         VolumeJob::Save { backup_id, volumes } => {

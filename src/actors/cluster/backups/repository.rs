@@ -226,7 +226,8 @@ impl RepositorySchedule<'_> {
 #[async_trait]
 impl VolumeHosts for ReplicaWriter {
     async fn connect(&self, node: &str) -> Result<Box<dyn JobStream>, String> {
-        let stream = volume_jobs::open(&self.mesh, node).await.map_err(|status| status.message)?;
+        let stream =
+            volume_jobs::open(&self.mesh, node, self.store().level()).await.map_err(|status| status.message)?;
         Ok(Box::new(tokio::io::join(stream.receive, stream.send)))
     }
 

@@ -129,6 +129,10 @@ impl LocalVolumes {
         self.root.join(format!(".{name}"))
     }
 
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
     pub fn gate(&self) -> &FreezeGate {
         &self.gate
     }

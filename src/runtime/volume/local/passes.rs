@@ -4,16 +4,14 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::libc;
-
 use crate::clock::uptime;
-use shoal_transfer::{CopySource, CopyTarget, LimitedTarget, OmittedFiles, PassReport, Stamp, used_bytes_without};
+use shoal_transfer::{CopySource, CopyTarget, LimitedTarget, OmittedFiles, PassReport, Stamp};
+use shoal_transfer::{has_reflinks, used_bytes_without};
 
 /// The most passes before the freeze.
 const MAX_PASSES_AHEAD: u32 = 5;
@@ -133,12 +131,4 @@ impl<'a> CopyPasses<'a> {
     pub fn sync(&mut self) -> io::Result<()> {
         self.copies.iter_mut().try_for_each(|copy| copy.target.sync())
     }
-}
-
-/// Whether files in the file system of `directory` can share blocks.
-fn has_reflinks(directory: &Path) -> bool {
-    let create = || fs::File::options().read(true).write(true).custom_flags(libc::O_TMPFILE).open(directory);
-    let (Ok(source), Ok(target)) = (create(), create()) else { return false };
-    // SAFETY: the request takes two open descriptors.
-    unsafe { libc::ioctl(target.as_raw_fd(), libc::FICLONE, source.as_raw_fd()) == 0 }
 }
