@@ -1,6 +1,6 @@
 //! Progress of a backup or restore on standard error: a redrawn line on a terminal, occasional lines elsewhere.
 
-use std::io::{IsTerminal as _, stderr};
+use std::io::{IsTerminal as _, Write as _, stderr};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,18 +9,18 @@ const TERMINAL_INTERVAL: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One phase of the work. Dropping it erases its line.
-pub(super) struct PhaseProgress {
+pub(crate) struct PhaseProgress {
     shown_at: Instant,
     is_drawn: bool,
 }
 
 impl PhaseProgress {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self { shown_at: Instant::now(), is_drawn: false }
     }
 
     /// Shows the text, unless the previous one is recent.
-    pub(super) fn show(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
         let is_terminal = stderr().is_terminal();
         if self.shown_at.elapsed() < if is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL } {
             return;
@@ -30,7 +30,7 @@ impl PhaseProgress {
         if is_terminal {
             crate::terminal::redraw(&text());
         } else {
-            eprintln!("{}", text());
+            let _ = writeln!(stderr(), "{}", crate::terminal::escape(&text()));
         }
     }
 }
@@ -51,7 +51,7 @@ pub(super) fn format_size(bytes: u64) -> String {
 }
 
 /// Like [`format_size`], for a sentence, in which a bare number would read as a count.
-pub(super) fn describe_size(bytes: u64) -> String {
+pub(crate) fn describe_size(bytes: u64) -> String {
     if bytes < 1 << 10 { format!("{bytes}B") } else { format_size(bytes) }
 }
 

@@ -126,7 +126,7 @@ impl LayerBuilder {
 
 /// The shared libraries and the loader that this process runs with, by the paths that the loader looks for: where a file
 /// is a link's target, the link's name counts (`/lib64/ld-linux-x86-64.so.2`).
-pub(crate) fn libraries(binary: &Path) -> io::Result<BTreeSet<PathBuf>> {
+pub fn libraries(binary: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     if let Some(loader) = interpreter(binary)? {
         found.insert(loader);
@@ -165,7 +165,7 @@ fn segments(file: &File) -> io::Result<Vec<Segment>> {
 }
 
 /// The loader that an ELF file asks for; `None` for a static one.
-fn interpreter(binary: &Path) -> io::Result<Option<PathBuf>> {
+pub fn interpreter(binary: &Path) -> io::Result<Option<PathBuf>> {
     const PT_INTERP: u64 = 3;
     let file = File::open(binary)?;
     let Some(segment) = segments(&file)?.into_iter().find(|one| one.kind == PT_INTERP) else { return Ok(None) };
@@ -177,9 +177,14 @@ fn interpreter(binary: &Path) -> io::Result<Option<PathBuf>> {
 /// The binary as far as the kernel loads it: symbols and debugging information follow, and may be most of it.
 fn program(layer: &mut LayerBuilder, binary: &Path) -> io::Result<()> {
     let file = File::open(binary)?;
-    let loaded = segments(&file)?.iter().map(|one| one.offset + one.bytes).max();
-    let size = loaded.unwrap_or(u64::MAX).min(file.metadata()?.len());
+    let size = loaded_bytes(&file)?;
     layer.append_file(PROGRAM, file, size)
+}
+
+/// The length of the part of an ELF file that is needed to run it.
+pub fn loaded_bytes(file: &File) -> io::Result<u64> {
+    let loaded = segments(file)?.iter().map(|one| one.offset.saturating_add(one.bytes)).max();
+    Ok(loaded.unwrap_or(u64::MAX).min(file.metadata()?.len()))
 }
 
 fn header(mode: u32, size: u64) -> tar::Header {
