@@ -60,6 +60,14 @@ impl Session {
         session.map_err(|failure| failure.context(&format!("cannot use {}", path.display())))
     }
 
+    /// Like [`Self::open`], but does not print the server's warnings.
+    pub async fn open_without_warnings(flags: &ClientFlags) -> Result<Self, Failure> {
+        let config = load_config(flags).await?;
+        let namespace = config.default_namespace.clone();
+        let url = config.cluster_url.to_string();
+        Ok(Self { client: Client::try_from(config)?, namespace, url })
+    }
+
     /// Connects to a server with the credentials of a kubeconfig's text.
     ///
     /// # Errors
