@@ -1,6 +1,7 @@
 //! Restore of a backup: a client computes its batches with `plan`, and `restore` has the server's steps.
 
 mod batches;
+pub mod import;
 mod keys;
 pub mod plan;
 pub mod restore;
@@ -51,7 +52,7 @@ fn action(key: &ObjectKey, value: Option<Bytes>) -> Result<Result<OpAction, Stri
         return Err(Status::new(Reason::Forbidden, format!("{key} is managed by the cluster and cannot be restored")));
     }
     let Some(value) = value else { return Ok(Ok(OpAction::Delete)) };
-    let mut object: Value = match json_text::read(&value) {
+    let object: Value = match json_text::read(&value) {
         Ok(object) => object,
         Err(error) => return Ok(Err(error.to_string())),
     };
@@ -59,14 +60,20 @@ fn action(key: &ObjectKey, value: Option<Bytes>) -> Result<Result<OpAction, Stri
     if (told("/metadata/name"), told("/metadata/namespace")) != (&*key.name, &*key.namespace) {
         return Err(Status::bad_request(format!("the name of the object does not match its key {key}")));
     }
-    let encoded = encode(&key.resource, &object).or_else(|_| {
+    Ok(encode_restored(key, &object).map(Encoded::into_action))
+}
+
+/// Encodes an object for the store, or returns the reason why it is left out.
+fn encode_restored(key: &ObjectKey, object: &Value) -> Result<Encoded, String> {
+    let encoded = encode(&key.resource, object).or_else(|_| {
+        let mut object = object.clone();
         // An older release may have stored what is read today only in another form.
         if let Some(row) = Catalog::built_in().of_key(key) {
             schema::normalize(row.type_name, &mut object, false);
         }
         encode(&key.resource, &object)
     });
-    Ok(encoded.map(Encoded::into_action).map_err(|error| error.to_string()))
+    encoded.map_err(|error| error.to_string())
 }
 
 /// For fuzzing: restores a record whose kind the first byte chooses.

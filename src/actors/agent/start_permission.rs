@@ -85,8 +85,12 @@ async fn wait_for_restore(gate: &StateGate, until: Timestamp, is_same_boot: bool
 }
 
 fn is_cluster_mark(record: &Arc<Record>) -> bool {
-    restore::is_mark(&record.key)
-        && RestoreScope::of_mark(&record.object().value().unwrap_or_default()) == RestoreScope::Cluster
+    if !restore::is_mark(&record.key) {
+        return false;
+    }
+    let mark = record.object().value().unwrap_or_default();
+    // An import does not bring back the pods of the lost store.
+    RestoreScope::of_mark(&mark) == RestoreScope::Cluster && restore::import_of(&mark).is_none()
 }
 
 /// Returns whether all unclaimed sandboxes are gone.

@@ -45,6 +45,8 @@ pub enum RestoreStep {
     Begin,
     /// `/restore/namespaces/{name}/begin`. An older server has no such route, so it cannot mistake the scope.
     BeginNamespace(String),
+    /// `/restore/imports/{name}/begin`.
+    BeginImport(String),
     /// `/restore/{id}/batch`.
     Batch(RestoreId),
     /// `/restore/{id}/finish`.
@@ -64,6 +66,7 @@ impl RestoreStep {
             [] => Ok(Self::Unannounced),
             ["begin"] => Ok(Self::Begin),
             ["namespaces", name, "begin"] => Ok(Self::BeginNamespace((*name).to_owned())),
+            ["imports", name, "begin"] => Ok(Self::BeginImport((*name).to_owned())),
             ["abandon"] => Ok(Self::Abandon),
             [run, "batch"] => id(run).map(Self::Batch),
             [run, "finish"] => id(run).map(Self::Finish),
@@ -86,6 +89,7 @@ pub async fn serve_restore(registry: &Arc<Registry>, step: RestoreStep, incoming
         _ if !bytes.is_empty() => Err(Status::bad_request("this request takes no body")),
         RestoreStep::Begin => Ok(json!(restore::begin(registry, caller).await?)),
         RestoreStep::BeginNamespace(name) => Ok(json!(restore::begin_namespace(registry, caller, &name).await?)),
+        RestoreStep::BeginImport(name) => Ok(json!(restore::begin_import(registry, caller, &name).await?)),
         RestoreStep::Finish(id) => restore::finish(registry, caller, id).await.map(|()| json!({})),
         RestoreStep::Abandon => Ok(json!({ "abandoned": restore::abandon(registry, caller).await? })),
     }

@@ -44,6 +44,11 @@ pub fn is_mark(key: &ObjectKey) -> bool {
     key.is(id::CONFIG_MAPS) && &*key.namespace == MARK_NAMESPACE && &*key.name == MARK_NAME
 }
 
+/// The name of the import that set `mark`; `None` for the restore of a backup.
+pub fn import_of(mark: &Value) -> Option<&str> {
+    mark.pointer("/data/import")?.as_str()
+}
+
 /// Whether a restore of the whole cluster is running or was interrupted, so that `snapshot` may hold only part of a backup.
 pub fn in_progress(snapshot: &Snapshot) -> bool {
     scope::RestoreScope::in_progress(snapshot) == Some(scope::RestoreScope::Cluster)

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::plan::BATCH_WRITES;
-use super::{Batch, RestoreWrite, Restored, action, keys};
+use super::{Batch, RestoreWrite, Restored, action, import, keys};
 use crate::encode::encode;
 use crate::options::{DeleteOptions, Preconditions};
 use crate::restore_pause::scope_of;
@@ -22,7 +22,7 @@ use shoal_model::{ObjectKey, Revision, Uid};
 use shoal_plan::cluster::restore::mapping;
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::{RestoreScope, holder, is_allocation};
-use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE, is_mark, mark_key};
+use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE, import_of, is_mark, mark_key};
 use shoal_plan::cluster::settings;
 use shoal_procedure::image_catalog;
 use shoal_store::{self as store, Expect, Op, OpAction, Store, Txn, level};
@@ -76,6 +76,21 @@ pub async fn begin_namespace(registry: &Registry, caller: &Caller, namespace: &s
     let id = set_mark(registry, caller, MarkKind::Namespace(namespace), expect).await?;
     tracing::warn!(user = %caller.identity.user, namespace, "restore of one namespace started");
     Ok(RestoreStarted { id, all_nodes_pause: registry.store().level() >= level::FAILURE_POLICY })
+}
+
+/// Sets the mark for the import `name`, or takes over its own mark. The run cannot delete or displace an object.
+///
+/// # Errors
+/// 409 if a restore or another import is unfinished, or the feature level is too low.
+pub async fn begin_import(registry: &Registry, caller: &Caller, name: &str) -> Result<RestoreStarted, Status> {
+    registry.store().barrier().await.map_err(|error| store_failure(&error))?;
+    let mark = registry.store().get(&mark_key());
+    let current = mark.as_ref().map(|mark| parse(&mark.value)).transpose()?;
+    import::check_begin(name, registry.store().level(), current.as_ref())?;
+    let expect = mark.map_or(Expect::Absent, |mark| Expect::Revision(mark.modified));
+    let id = set_mark(registry, caller, MarkKind::Import(name), expect).await?;
+    tracing::warn!(user = %caller.identity.user, "import started; controllers are paused until it finishes");
+    Ok(RestoreStarted { id, all_nodes_pause: true })
 }
 
 /// The scope of the restore in progress, as the local replica has it.
@@ -162,6 +177,7 @@ enum MarkKind<'a> {
     /// For an older client.
     Implicit,
     Namespace(&'a str),
+    Import(&'a str),
 }
 
 struct Applier<'a> {
@@ -207,10 +223,15 @@ impl Applier<'_> {
         let mut prepared = PreparedBatch::default();
         let store = self.registry.store();
         let mark = store.get(&mark_key()).filter(|mark| self.id.is_some_and(|id| id.0 == mark.modified.0));
+        let is_import = mark.as_ref().is_some_and(|mark| import_of(&parse(&mark.value).unwrap_or_default()).is_some());
         // Without its mark, the batch fails at the commit.
         let scope = mark.map(|mark| scope_of(&mark.value)).unwrap_or_default();
         for RestoreWrite { key, value } in writes {
-            let expect = check_scope(store, &scope, key, value.as_deref())?;
+            let expect = if is_import {
+                import::check_write(store, key, value.as_deref())?
+            } else {
+                check_scope(store, &scope, key, value.as_deref())?
+            };
             // An older client takes the record for an ordinary object, and would replace or delete it.
             if token_keys::is_record(key) || &*key.resource == image_catalog::RESOURCE {
                 continue;
@@ -344,6 +365,7 @@ async fn set_mark(
         MarkKind::Cluster => {}
         MarkKind::Implicit => set(&mut metadata, "annotations", json!({ IMPLICIT: "true" })),
         MarkKind::Namespace(namespace) => set(&mut data, "namespace", namespace),
+        MarkKind::Import(name) => set(&mut data, "import", name),
     }
     let mark = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
     let key = mark_key();
