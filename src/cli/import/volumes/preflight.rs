@@ -272,7 +272,8 @@ impl VolumePreflight<'_> {
             ("get", "pods/exec"),
             ("create", "pods/exec"),
         ] {
-            if !is_allowed(self.source, verb, resource, namespace).await {
+            let allowed = is_allowed(self.source, verb, resource, namespace).await;
+            if !allowed.map_err(|failure| failure.message().to_owned())? {
                 missing.push(format!("{verb} {resource}"));
             }
         }
