@@ -7,6 +7,7 @@ pub mod bucket;
 pub mod chaos;
 pub mod cluster;
 pub mod config;
+pub mod import;
 pub mod ingress;
 pub mod lifecycle;
 pub mod membership;
@@ -87,6 +88,8 @@ pub enum Command {
     Backup(BackupFlags),
     /// Restore a backup; deletes objects that are not in it
     Restore(RestoreFlags),
+    /// Move objects and volume data in from k3s or another Kubernetes cluster
+    Import(import::ImportFlags),
     /// Upgrade all nodes to another binary, or roll the upgrade back
     Upgrade(cluster::UpgradeFlags),
     /// Rebuild a permanently lost quorum from a surviving node's Raft log

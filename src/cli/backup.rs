@@ -6,10 +6,10 @@
 pub(crate) mod access;
 mod images;
 mod list;
-mod progress;
+pub(crate) mod progress;
 mod report;
 mod repository;
-mod restore;
+pub(crate) mod restore;
 mod survey;
 mod versions;
 mod volumes;
@@ -36,7 +36,7 @@ use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
 use shoal_store::backup::encryption::{BackupFile, BackupKeys};
 use shoal_store::backup::{Head, verify};
 
-const BACKUP: &str = "/shoal/v1/backup";
+pub(crate) const BACKUP: &str = "/shoal/v1/backup";
 /// Bytes read from the server at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
 

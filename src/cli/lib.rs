@@ -23,6 +23,7 @@ mod drain;
 mod edge;
 mod help;
 mod image;
+mod import;
 mod ingress;
 mod install;
 mod kubeconfig;
@@ -90,6 +91,9 @@ fn before_clap(typed: &[OsString]) -> Option<ExitCode> {
     shoal_toolbox::by_name(called, rest).or_else(|| match rest {
         [word, rest @ ..] if word == "toolbox" => Some(shoal_toolbox::run(rest)),
         [word, run] if word == "edge" => Some(edge::run(run.as_ref())),
+        [word, directory] if word == shoal_transfer::SENDER_COMMAND => {
+            Some(shoal_transfer::run_sender(directory.as_ref()))
+        }
         [word, rest @ ..] if word == upgrade::check::COMMAND => Some(upgrade::check::run(rest)),
         [word, data, line @ ..] if word == upgrade::guard::COMMAND => {
             Some(upgrade::guard::run(data.as_ref(), line, install::tell_ready))
@@ -111,6 +115,7 @@ fn prepare_process(command: &Command) {
             | Command::Chaos(_)
             | Command::Bench(_)
             | Command::Sandbox(_)
+            | Command::Import(_)
     ) {
         reader::end_quietly_without();
     }
@@ -143,6 +148,7 @@ fn dispatch(arguments: Arguments, chaos: RunChaos) -> Result<ExitCode, Failure> 
         Command::Ingress(flags) => ingress::run(&flags),
         Command::Backup(flags) => backup::run(&flags),
         Command::Restore(flags) => backup::restore(&flags),
+        Command::Import(flags) => import::run(&flags),
         Command::Upgrade(flags) => upgrade::command::run(&flags),
         Command::Recover(flags) => recover::run(&flags),
         Command::Drain(flags) => drain::run(&flags),

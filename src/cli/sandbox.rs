@@ -196,7 +196,7 @@ fn children() -> Vec<Pid> {
     own.map(|(pid, _)| Pid::from_raw(pid.cast_signed())).collect()
 }
 
-fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || "/._-".contains(character));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

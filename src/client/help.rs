@@ -38,7 +38,7 @@ pub const GROUPS: [(&str, &[&str]); 8] = [
         "Cluster",
         &[
             "status", "members", "token", "drain", "leave", "volume", "upgrade", "config", "control", "backup",
-            "restore", "recover",
+            "restore", "import", "recover",
         ],
     ),
     ("Access", &["kubeconfig", "user", "authority"]),

@@ -165,7 +165,7 @@ impl RestoreFlags {
     }
 }
 
-fn parse_node_pair(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn parse_node_pair(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(old, new)| !old.is_empty() && !new.is_empty());
     pair.map(|(old, new)| (old.to_owned(), new.to_owned())).ok_or("expected two node names, as in old1=new1")
 }

@@ -35,7 +35,7 @@ use shoal_registry::backup::{Batch, RestoreWrite, Restored};
 use shoal_store::backup::encryption::{BackupBytes, BackupKeys};
 use shoal_store::backup::{Head, verify};
 
-const RESTORE: &str = "/shoal/v1/restore";
+pub const RESTORE: &str = "/shoal/v1/restore";
 /// Maximum time that a batch waits for the pods that it replaces to terminate.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(1);
 const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -327,7 +327,7 @@ async fn post<T: DeserializeOwned>(session: &Session, path: &str, body: Vec<u8>)
     session.client.request(request(path, body)?).await.map_err(|error| session.explain(error))
 }
 
-fn request(path: &str, body: Vec<u8>) -> Result<Request<Vec<u8>>, Failure> {
+pub fn request(path: &str, body: Vec<u8>) -> Result<Request<Vec<u8>>, Failure> {
     let request = Request::builder().method(Method::POST).uri(path).header(header::ACCEPT, JSON);
     Ok(request.header(header::CONTENT_TYPE, "application/msgpack").body(body)?)
 }
