@@ -25,6 +25,7 @@ mod guestbook;
 mod harness;
 mod host_network;
 mod image_archives;
+mod import;
 mod informers;
 mod ingress_annotations;
 mod kubelet_port;
