@@ -82,9 +82,9 @@ async fn reverse(flags: &ImportFlags) -> Result<ExitCode, Failure> {
     }
     let resumed = stop::reverse(&session, namespace, flags.dry_run).await;
     if !flags.dry_run
-        && let Err(failure) = volumes::remove_copy_pods(&session.client, namespace).await
+        && let Err(failure) = volumes::remove_copy_pods(&session, namespace).await
     {
-        eprintln!("warning: {}", failure.message());
+        eprintln!("warning: failed to delete the copy pods on the source: {}", failure.message());
     }
     print::reversal(flags, &resumed?)?;
     Ok(ExitCode::SUCCESS)

@@ -43,11 +43,10 @@ pub fn escape(text: &dyn Display) -> String {
 
 /// Replaces the current line of standard error, which must be a terminal.
 pub fn redraw(text: &str) {
-    if cfg!(unix) {
-        std::eprint!("\r\x1b[K{}", escape(&text));
-    } else {
-        std::eprint!("\r{:79}\r{:.79}", "", escape(&text));
-    }
+    let text = escape(&text);
+    let line = if cfg!(unix) { format!("\r\x1b[K{text}") } else { format!("\r{:79}\r{text:.79}", "") };
+    // A command that outlives its terminal must not panic.
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
 }
 
 /// Whether standard error is read by a person who wants colours (`NO_COLOR` is the convention of no-color.org).

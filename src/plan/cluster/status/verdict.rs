@@ -130,7 +130,8 @@ fn cluster_problems(report: &StatusReport) -> Vec<String> {
         report.restoring.then(|| {
             let scope = report.restoring_namespace.as_ref().map(|name| format!(" of namespace {name}"));
             format!(
-                "a restore{} is unfinished; if no `shoal restore` is running, run it again with the same backup",
+                "a restore{} is unfinished; if no `shoal restore` is running, run it again with the same backup, \
+                 or repeat the interrupted `shoal import`",
                 scope.unwrap_or_default()
             )
         }),
