@@ -129,10 +129,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("toolbox", &["world", "model"]),
     ("compose", &["document", "model"]),
+    ("import", &["plan", "kube", "node", "route", "document", "model"]),
     ("client", &["compose", "spdy", "tls", "procedure", "route", "document", "model"]),
     (
         "cli",
         &[
+            "import",
             "client",
             "document",
             "tls",
@@ -189,6 +191,7 @@ const PURE: &[&str] = &[
     "plan",
     "diagnosis",
     "controllers",
+    "import",
 ];
 const IMPURE_NAMES: &[&str] = &[
     "tokio",
