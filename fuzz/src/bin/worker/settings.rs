@@ -83,6 +83,7 @@ pub fn blank() -> NodeSettings {
 fn blank_agent() -> AgentSettings {
     AgentSettings {
         max_pods: 0,
+        limited_swap: false,
         kubelet_port: 0,
         parallel_pulls: 0,
         seccomp_default: true,
