@@ -177,11 +177,7 @@ impl KernelFiles {
             rss_bytes: value("total_rss", "anon"),
             cache_bytes: value("total_cache", "file"),
             mapped_file_bytes: value("total_mapped_file", "file_mapped"),
-            swap_bytes: if self.is_v2 {
-                self.number("memory", group, "memory.swap.current").unwrap_or(0)
-            } else {
-                scaled(&stat, "total_swap", 1)
-            },
+            swap_bytes: scaled(&stat, "total_swap", 1),
             page_faults: value("total_pgfault", "pgfault"),
             major_page_faults: value("total_pgmajfault", "pgmajfault"),
             ..MemoryStats::default()
