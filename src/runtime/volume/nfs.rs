@@ -26,7 +26,10 @@ cd /tmp
 "#;
 /// NFS volumes have no `fsGroup`, so every user may write.
 const CREATE_DIRECTORY: &str = r#"umask 0; exec mkdir -p "./$3""#;
-const ARCHIVE_DIRECTORY: &str = r#"[ ! -e "./$3" ] || exec mv -T "./$3" "./archived-$3""#;
+/// A claim keeps its UID through an undo, so an archive of the same name may exist.
+const ARCHIVE_DIRECTORY: &str = r#"archive="./archived-$3"
+[ ! -e "$archive" ] || archive="$archive-$(date +%s)"
+[ ! -e "./$3" ] || exec mv -T "./$3" "$archive""#;
 const REMOVE_DIRECTORY: &str = r#"exec rm -rf "./$3""#;
 
 pub(super) struct NfsDriver;
@@ -133,6 +136,20 @@ mod tests {
             let volume = NodeVolume { persistent_volume: Some("pvc-1".into()), ..NodeVolume::default() };
             assert_eq!(split_path(&volume.with("", &[("path", path)])).ok(), export.map(|export| (export, "a-pvc-1")));
         }
+    }
+
+    #[test]
+    fn archiving_can_be_repeated_and_keeps_an_earlier_archive() {
+        let export = tempfile::tempdir().unwrap();
+        let archive = format!("cd \"$1\"\n{ARCHIVE_DIRECTORY}");
+        for name in ["first", "second"] {
+            std::fs::create_dir_all(export.path().join("data").join(name)).unwrap();
+            for _ in 0..2 {
+                super::super::program::run("sh", &[&"-ec", &archive, &"sh", &export.path(), &"", &"data"]).unwrap();
+            }
+        }
+        assert!(export.path().join("archived-data/first").exists() && !export.path().join("data").exists());
+        assert_eq!(std::fs::read_dir(export.path()).unwrap().count(), 2);
     }
 
     #[test]
