@@ -6,6 +6,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use super::mounter::{self, AGAIN_AFTER, VolumeServices};
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Scope};
 use shoal_plan::cluster::restore::{self, scope::RestoreScope};
@@ -13,12 +14,16 @@ use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_plan::storage::{nfs, node_volume};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 
-/// Volumes that are made or removed at the same time.
+/// Volumes that each queue makes or removes at the same time.
 const MAX_AT_ONCE: usize = 8;
 
 /// Works until the agent ends.
 pub async fn run(parts: VolumeServices) {
-    let parts = &parts;
+    // Separate queues, so that an unreachable NFS server delays no local volume.
+    futures::future::join(run_queue(&parts, |volume| !nfs::owns(volume)), run_queue(&parts, nfs::owns)).await;
+}
+
+async fn run_queue(parts: &VolumeServices, selects: fn(&Object) -> bool) {
     let scope = Scope::resource(id::PERSISTENT_VOLUMES, None);
     let mut watcher = Watcher::new(parts.objects.clone(), scope.clone());
     let mut due: BTreeSet<ObjectKey> = BTreeSet::new();
@@ -30,7 +35,7 @@ pub async fn run(parts: VolumeServices) {
         for key in next {
             due.remove(&key);
             begun.insert(key.clone());
-            running.push(async move { (tend(parts, &key).await, key) });
+            running.push(async move { (tend(parts, &key, selects).await, key) });
         }
         tokio::select! {
             biased;
@@ -51,10 +56,10 @@ pub async fn run(parts: VolumeServices) {
 }
 
 /// Whether nothing is left to do about a volume.
-async fn tend(parts: &VolumeServices, key: &ObjectKey) -> bool {
+async fn tend(parts: &VolumeServices, key: &ObjectKey, selects: fn(&Object) -> bool) -> bool {
     let look = || {
         let volume = parts.objects.get(key)?.object();
-        Some((VolumeTask::of(&volume, &parts.node.name)?, volume))
+        Some((VolumeTask::of(&volume, &parts.node.name).filter(|_| selects(&volume))?, volume))
     };
     let Some((task, volume)) = look() else { return true };
     // This replica may be behind: the policy may have become `Retain`, or the volume have been made and used long ago.
