@@ -43,6 +43,7 @@ mod security;
 mod snapshots;
 mod static_pods;
 mod streams;
+#[cfg(test)]
 mod swap;
 mod top;
 #[cfg(test)]
