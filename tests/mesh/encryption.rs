@@ -110,6 +110,7 @@ fn switch_keeps_connections_and_refuses_nodes_that_cannot_encrypt() {
     phase("on");
     let printed = a.set_encryption("wireguard").unwrap();
     assert!(printed.contains("pod traffic is encrypted on all nodes"), "{printed}");
+    wait_direct(&[&a, &b, &c]);
     let capture = Capture::start(&segment, &outside);
     wait_all_open(&flows);
     let opened_encrypted = Connections::open(&flows);
@@ -139,6 +140,17 @@ fn switch_keeps_connections_and_refuses_nodes_that_cannot_encrypt() {
     wait_all_open(&flows);
     opened_plain.assert_unbroken();
     opened_encrypted.assert_unbroken();
+}
+
+/// A pair with a late handshake starts on a relay, where a host's earlier connection to a node port stays plain.
+fn wait_direct(members: &[&Member]) {
+    for member in members {
+        for peer in members.iter().filter(|peer| peer.machine.name != member.machine.name) {
+            wait_until("the device shows the handshake", PATIENCE, || {
+                same(member.wait_path(peer, "direct").get("lastHandshake").is_some_and(serde_json::Value::is_u64), true)
+            });
+        }
+    }
 }
 
 #[test]

@@ -419,7 +419,9 @@ fn switch_ends_only_after_the_peers_addresses_are_verified() {
         for _ in 0..100 {
             cluster.run(100);
             for host in cluster.hosts.iter().filter(|host| host.engine.stage() == TunnelStage::Require) {
-                assert!(host.engine.routes().iter().all(|route| route.is_at_own_address), "seed {seed}");
+                for (route, peer) in host.engine.routes().iter().zip(host.engine.statuses(cluster.now())) {
+                    assert_eq!(route.is_at_own_address, peer.path == TunnelPath::Direct, "seed {seed}");
+                }
             }
         }
         assert_eq!(stages(&cluster), [TunnelStage::Require; 3]);
