@@ -24,8 +24,8 @@ command -v mount.nfs >/dev/null || fail "cannot run mount.nfs, which the node ne
 timeout -s KILL 30 mount.nfs "$1" /tmp -n -o "$2" && [ "$(stat -fc %T /tmp)" = nfs ] || fail "mount.nfs did not mount $1"
 cd /tmp
 "#;
-/// NFS volumes have no `fsGroup`, so every user may write.
-const CREATE_DIRECTORY: &str = r#"umask 0; exec mkdir -p "./$3""#;
+/// NFS volumes have no `fsGroup`, so every user may write. A default ACL overrides the umask; some servers refuse `chmod`.
+const CREATE_DIRECTORY: &str = r#"umask 0; mkdir -p "./$3"; chmod 777 "./$3" || true"#;
 /// A claim keeps its UID through an undo, so an archive of the same name may exist.
 const ARCHIVE_DIRECTORY: &str = r#"archive="./archived-$3"
 [ ! -e "$archive" ] || archive="$archive-$(date +%s)"
