@@ -2,7 +2,8 @@
 //!
 //! - `step`: the patch for each resource.
 //! - `record`: the annotation with the original values, and the reversal.
-//! - `roles`: operators, infrastructure, GitOps objects and webhooks.
+//! - `roles`: operators, infrastructure and GitOps objects.
+//! - `webhooks`: the admission webhooks whose backends the stop needs.
 //! - `pods`: facts about pods and their templates.
 
 mod pods;
@@ -11,6 +12,7 @@ mod roles;
 mod step;
 #[cfg(test)]
 mod tests;
+mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +25,8 @@ pub use self::pods::{COPY_POD_LABEL, is_claim_in_use, is_claim_stopped};
 use self::pods::{controller, follows_owner, has_custom_controller, is_finished, template, uses_claim};
 pub use self::record::{FIELD_MANAGER, STOPPED_ANNOTATION, StopPhase, StopRecord, restore_original, reverse_patch};
 pub use self::step::{StopStep, is_import_artifact, stoppable_resources};
+use self::webhooks::WorkloadWebhook;
+use crate::distribution::addon;
 use crate::objects::{ImportContext, of_resource};
 use crate::report::ImportReport;
 
@@ -40,6 +44,7 @@ pub struct StopPlan {
     /// The phase in which each workload and each of its dependents stops, by UID.
     phases: BTreeMap<String, StopPhase>,
     skipped: Vec<ObjectKey>,
+    unreachable_nodes: Vec<String>,
 }
 
 /// Plans the stop of the `selected` objects. `claims` are the PersistentVolumeClaims whose data is copied.
@@ -53,11 +58,13 @@ pub fn plan(
         namespace: context.options.namespace.clone(),
         claims: claims.clone(),
         skipped: context.options.skip.clone(),
+        unreachable_nodes: pods::unreachable_nodes(context.source),
         ..StopPlan::default()
     };
-    plan.add_workloads(context, selected, report);
-    plan.add_webhooks(context, report);
+    let webhooks = webhooks::find(context.source);
+    plan.add_workloads(context, selected, &webhooks, report);
     plan.add_triggers(context, selected, report);
+    plan.check_webhooks(&webhooks, report);
     plan.check_claim_users(context, report);
     plan.steps.shared_sort_by(|one, other| one.key.cmp(&other.key));
     plan
@@ -75,7 +82,8 @@ impl StopPlan {
 
     /// Whether a live pod must stop before `phase` is complete.
     pub fn waits_for(&self, phase: StopPhase, key: &ObjectKey, pod: &Value) -> bool {
-        if !pods::may_run(pod) {
+        let is_shareable = pods::has_shareable_storage(key, pod);
+        if !pods::may_run(pod) || (self.is_unreachable(pod) && !is_shareable) {
             return false;
         }
         if phase != StopPhase::Workloads {
@@ -83,15 +91,15 @@ impl StopPlan {
         }
         // Both clusters can reach storage that is not copied, so its writers must not overlap either.
         let is_persistent =
-            |volume: &Value| ["persistentVolumeClaim", "hostPath", "nfs"].iter().any(|kind| volume.get(kind).is_some());
-        self.copied_claim(key, pod).is_some()
-            || (self.phase_of(pod).is_some() && list(pod, "/spec/volumes").iter().any(is_persistent))
+            is_shareable || list(pod, "/spec/volumes").iter().any(|volume| volume.get("hostPath").is_some());
+        self.copied_claim(key, pod).is_some() || (self.phase_of(pod).is_some() && is_persistent)
     }
 
     fn add_workloads(
         &mut self,
         context: &ImportContext<'_>,
         selected: &BTreeSet<ObjectKey>,
+        webhooks: &[WorkloadWebhook<'_>],
         report: &mut ImportReport,
     ) {
         let operators = roles::operator_accounts(context.source);
@@ -112,7 +120,8 @@ impl StopPlan {
                 continue;
             }
             let pod = template(key, object);
-            let role = roles::infrastructure_role(pod, storage.contains(&*key.namespace));
+            let is_storage = storage.contains(&*key.namespace) && !pods::has_shareable_storage(key, object);
+            let role = roles::infrastructure_role(pod, is_storage);
             if let Some(role) = role.filter(|_| !key.is(id::CRON_JOBS) && self.copied_claim(key, object).is_none()) {
                 report.warning(key, format!("keeps running on the source, because {role}"));
                 continue;
@@ -125,6 +134,11 @@ impl StopPlan {
             } else {
                 StopPhase::Workloads
             };
+            let mut step = StopStep::new(key, object, phase);
+            step.serves_webhook = webhooks.iter().any(|webhook| webhook.backends.contains(&key));
+            if step.serves_webhook && self.keep_backend(&step, object, webhooks, report) {
+                continue;
+            }
             if self.namespace.is_some() && has_custom_controller(object) {
                 self.may_be_restarted = true;
                 report.warning(
@@ -135,30 +149,52 @@ impl StopPlan {
             }
             report_side_effects(key, object, report);
             self.phases.insert(uid, phase);
-            self.steps.push(StopStep::new(key, object, phase));
+            self.steps.push(step);
         }
     }
 
-    fn add_webhooks(&mut self, context: &ImportContext<'_>, report: &mut ImportReport) {
-        for (key, object) in
-            step::WEBHOOK_CONFIGURATIONS.into_iter().flat_map(|resource| of_resource(context.source, resource))
+    /// Decides whether the backend of a webhook keeps running. It stops only if it is an operator or has data, and
+    /// if the source can stop and start workloads without it.
+    fn keep_backend(
+        &mut self,
+        step: &StopStep,
+        object: &Value,
+        webhooks: &[WorkloadWebhook<'_>],
+        report: &mut ImportReport,
+    ) -> bool {
+        let key = &step.key;
+        let is_operator = step.phase == StopPhase::Operators;
+        let has_data = pods::has_shareable_storage(key, object);
+        let mut served = webhooks.iter().filter(|webhook| webhook.backends.contains(&key));
+        if (is_operator || has_data)
+            && !served.any(|webhook| webhook.needs_backend(webhooks, self.namespace.as_deref()))
         {
-            let mut configuration = StopStep::new(key, object, StopPhase::Webhooks);
-            for webhook in list(object, "/webhooks").iter().filter(|webhook| roles::intercepts_workloads(webhook)) {
-                for backend in
-                    self.steps.iter_mut().filter(|step| roles::is_backend(context.source, webhook, &step.key))
-                {
-                    backend.serves_webhook = true;
-                    configuration.webhooks.push(text(webhook, "/name").to_owned());
-                }
-            }
-            if !configuration.webhooks.is_empty() {
+            report.warning(
+                key,
+                "its admission webhook is unavailable on the source while it is stopped; --reverse starts it first",
+            );
+            return false;
+        }
+        report.warning(key, "keeps running on the source, because it serves an admission webhook for workloads");
+        if is_operator {
+            self.may_be_restarted = true;
+            report.warning(key, "if it restarts stopped workloads, the import fails; pause its reconciliation first");
+        }
+        if has_data && self.copied_claim(key, object).is_none() {
+            report.warning(key, "runs in both clusters; check that two instances can share its volumes");
+        }
+        true
+    }
+
+    fn check_webhooks(&self, webhooks: &[WorkloadWebhook<'_>], report: &mut ImportReport) {
+        for webhook in webhooks.iter().filter(|webhook| webhook.backends.is_empty()) {
+            if let Some(StopStep { key, .. }) = self.steps.iter().find(|step| webhook.is_required_for(&step.key)) {
                 report.warning(
-                    key,
-                    "its backend is stopped, so the source admits workloads without it \
-                     (failurePolicy Ignore) until the import is reversed",
+                    webhook.configuration,
+                    format!(
+                        "has no pod on the source, so it may reject the stop of {key}, or its restart by --reverse"
+                    ),
                 );
-                self.steps.push(configuration);
             }
         }
     }
@@ -183,6 +219,14 @@ impl StopPlan {
 
     fn check_claim_users(&self, context: &ImportContext<'_>, report: &mut ImportReport) {
         for (key, pod) in of_resource(context.source, "pods") {
+            if self.is_unreachable(pod) && self.waits_for(StopPhase::Workloads, key, pod) {
+                report.decision(
+                    key,
+                    "may still write to its volumes, and cannot be stopped because its node is unreachable; \
+                     start the node, or delete the Node if the machine is off",
+                );
+                continue;
+            }
             let keeps_running =
                 pods::may_run(pod) && self.phase_of(pod).is_none() && !pods::is_terminating_pod(key, pod);
             if keeps_running && let Some(claim) = self.copied_claim(key, pod) {
@@ -195,6 +239,10 @@ impl StopPlan {
                 );
             }
         }
+    }
+
+    fn is_unreachable(&self, pod: &Value) -> bool {
+        self.unreachable_nodes.iter().any(|node| node == text(pod, "/spec/nodeName"))
     }
 
     fn phase_of(&self, object: &Value) -> Option<StopPhase> {
@@ -225,9 +273,8 @@ fn report_side_effects(key: &ObjectKey, object: &Value, report: &mut ImportRepor
     if is_idle || key.is(id::CRON_JOBS) {
         return;
     }
-    if key.is(id::JOBS) {
-        report
-            .warning(key, "has not finished; its pods are stopped on the source and start from the beginning on Shoal");
+    if addon(object).is_some() {
+        report.warning(key, "k3s applies its manifest again at a restart, which can start it on the source");
     }
     if step::is_rolling_out(key, object) {
         report.warning(

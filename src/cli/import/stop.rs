@@ -80,7 +80,7 @@ pub async fn is_allowed(session: &Session, verb: &str, resource: &str, namespace
 
 /// Stops the workloads, and waits until no container uses their volumes. [`undo`] works after any interruption.
 pub async fn stop(session: &Session, plan: &StopPlan) -> Result<(), Failure> {
-    for phase in [StopPhase::Webhooks, StopPhase::Triggers, StopPhase::Operators, StopPhase::Workloads] {
+    for phase in [StopPhase::Triggers, StopPhase::Operators, StopPhase::Workloads] {
         if phase == StopPhase::Workloads || plan.steps.iter().any(|step| step.phase == phase) {
             patch_all(session, plan, find_running(session, plan, phase).await?).await?;
             if phase >= StopPhase::Operators {
@@ -94,7 +94,7 @@ pub async fn stop(session: &Session, plan: &StopPlan) -> Result<(), Failure> {
 /// Fails if a workload was started again or a pod uses a copied volume, because the copy may then be inconsistent.
 pub async fn verify(session: &Session, plan: &StopPlan) -> Result<(), Failure> {
     let running = find_running(session, plan, StopPhase::Workloads).await?;
-    if let Some((step, live)) = running.iter().find(|(step, _)| step.phase != StopPhase::Webhooks) {
+    if let Some((step, live)) = running.first() {
         return Err(restart_failure(&step.key, live));
     }
     match find_pods(session, plan, StopPhase::Workloads).await?.first() {
@@ -130,26 +130,19 @@ async fn find_running(session: &Session, plan: &StopPlan, phase: StopPhase) -> R
     Ok(running)
 }
 
-async fn patch_all(session: &Session, plan: &StopPlan, mut running: Vec<(StopStep, Value)>) -> Result<(), Failure> {
-    // Webhook configurations come first, because their backend can reset them until it has terminated.
-    let webhooks: Vec<_> = running.extract_if(.., |(step, _)| step.phase == StopPhase::Webhooks).collect();
-    for batch in [webhooks, running] {
-        let failure = &std::cell::OnceCell::new();
-        // Requests in flight are completed after a failure, so that none arrives after the undo.
-        let patches = stream::iter(batch).for_each_concurrent(CONCURRENCY, |(step, live)| async move {
-            let next_patch = |live: &Value| step.patch(live, plan.namespace.as_deref());
-            if failure.get().is_none()
-                && let Err(error) = converge(session, &step.key, live, &next_patch).await
-            {
-                failure.get_or_init(|| format!("failed to stop {} on the source: {error}", step.key));
-            }
-        });
-        patches.await;
-        if let Some(message) = failure.get() {
-            return Err(Failure::new(message.as_str()));
+async fn patch_all(session: &Session, plan: &StopPlan, running: Vec<(StopStep, Value)>) -> Result<(), Failure> {
+    let failure = &std::cell::OnceCell::<String>::new();
+    // Requests in flight are completed after a failure, so that none arrives after the undo.
+    let patches = stream::iter(running).for_each_concurrent(CONCURRENCY, |(step, live)| async move {
+        let next_patch = |live: &Value| step.patch(live, plan.namespace.as_deref());
+        if failure.get().is_none()
+            && let Err(error) = converge(session, &step.key, live, &next_patch).await
+        {
+            failure.get_or_init(|| format!("failed to stop {} on the source: {error}", step.key));
         }
-    }
-    Ok(())
+    });
+    patches.await;
+    failure.get().map_or(Ok(()), |message| Err(Failure::new(message.as_str())))
 }
 
 async fn find_pods(session: &Session, plan: &StopPlan, phase: StopPhase) -> Result<Vec<(ObjectKey, Value)>, Failure> {
@@ -171,10 +164,12 @@ async fn wait_for_pods(session: &Session, plan: &StopPlan, phase: StopPhase) -> 
         let is_settled = pods.is_empty() && restarts == 0 && !plan.may_be_restarted;
         if is_settled || Instant::now() >= next_check {
             let running = find_running(session, plan, phase).await?;
-            match running.iter().find(|(step, _)| step.phase != StopPhase::Webhooks) {
+            // An operator that is still terminating may resume a trigger, as Argo CD's ApplicationSet controller does.
+            let counts_triggers = phase == StopPhase::Workloads || pods.is_empty();
+            match running.iter().find(|(step, _)| counts_triggers || step.phase != StopPhase::Triggers) {
                 Some((step, live)) if restarts == MAX_RESTARTS => return Err(restart_failure(&step.key, live)),
                 Some(_) => restarts += 1,
-                None if pods.is_empty() => return patch_all(session, plan, running).await,
+                None if pods.is_empty() => return Ok(()),
                 None => {}
             }
             patch_all(session, plan, running).await?;

@@ -62,6 +62,21 @@ pub(super) fn uses_claim(key: &ObjectKey, object: &Value, claim: &ObjectKey) -> 
             || list(object, "/spec/volumeClaimTemplates").iter().any(is_generated))
 }
 
+/// Whether a workload or pod mounts storage that its copy in another cluster might also reach.
+pub(super) fn has_shareable_storage(key: &ObjectKey, object: &Value) -> bool {
+    let is_shareable = |volume: &Value| volume.get("persistentVolumeClaim").is_some() || volume.get("nfs").is_some();
+    list(template(key, object), "/spec/volumes").iter().any(is_shareable)
+        || !list(object, "/spec/volumeClaimTemplates").is_empty()
+}
+
+/// The nodes whose kubelet has stopped reporting, so that their pods never finish terminating.
+pub(super) fn unreachable_nodes(source: &ClusterObjects) -> Vec<String> {
+    let is_unknown = |condition: &Value| text(condition, "/type") == "Ready" && text(condition, "/status") == "Unknown";
+    let nodes =
+        of_resource(source, "nodes").filter(|(_, node)| list(node, "/status/conditions").iter().any(is_unknown));
+    nodes.map(|(key, _)| key.name.to_string()).collect()
+}
+
 /// The reference to an object's controller, or null.
 pub(super) fn controller(object: &Value) -> &Value {
     list(object, "/metadata/ownerReferences").iter().find(|owner| is_true(owner, "/controller")).unwrap_or(&Value::Null)

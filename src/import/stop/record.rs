@@ -17,8 +17,6 @@ const MAX_PATH_LENGTH: usize = 8;
 /// The order in which objects are stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum StopPhase {
-    /// Webhook configurations that would reject later patches when their backend is stopped.
-    Webhooks,
     /// GitOps objects, autoscalers and CronJobs.
     Triggers,
     /// Workloads that may create or scale other workloads.

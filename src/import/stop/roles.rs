@@ -1,4 +1,4 @@
-//! Recognizes the objects that a stop treats specially: operators, infrastructure, GitOps objects and webhooks.
+//! Recognizes the objects that a stop treats specially: operators, infrastructure and GitOps objects.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,7 @@ use shoal_kube::json::{at, list, text};
 use shoal_model::ObjectKey;
 
 use super::pods::{template, workloads};
-use super::step::{
-    APPLICATIONS, BUNDLE_DEPLOYMENTS, BUNDLES, GIT_REPOS, HELM_RELEASES, KUSTOMIZATIONS, TRIGGERS, stoppable_resources,
-};
+use super::step::{APPLICATIONS, BUNDLE_DEPLOYMENTS, BUNDLES, GIT_REPOS, HELM_RELEASES, KUSTOMIZATIONS, TRIGGERS};
 use crate::objects::{ClusterObjects, object_key, of_resource};
 
 /// Images that can provide the address of the source's API. Without it, the stop could not be reversed.
@@ -122,29 +120,8 @@ fn labelled_managers(key: &ObjectKey, object: &Value) -> Vec<ObjectKey> {
     managers.collect()
 }
 
-/// Whether a webhook is called for the writes with which workloads are stopped and started.
-pub(super) fn intercepts_workloads(webhook: &Value) -> bool {
-    stoppable_resources().into_iter().chain(["controllerrevisions.apps"]).any(|resource| {
-        let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
-        let mut rules = list(webhook, "/rules").iter();
-        rules.any(|rule| names_any(rule, "/apiGroups", &[group]) && names_any(rule, "/resources", &[plural]))
-    })
-}
-
-/// Whether the Service of a webhook selects the pods of a workload.
-pub(super) fn is_backend(source: &ClusterObjects, webhook: &Value, workload: &ObjectKey) -> bool {
-    if text(webhook, "/clientConfig/service/namespace") != &*workload.namespace {
-        return false;
-    }
-    let service = object_key("services", &workload.namespace, text(webhook, "/clientConfig/service/name"));
-    let selector = source.get(&service).and_then(|service| at(service, "/spec/selector").as_object());
-    let (Some(selector), Some(object)) = (selector, source.get(workload)) else { return false };
-    let labels = at(template(workload, object), "/metadata/labels");
-    !selector.is_empty() && selector.iter().all(|(name, value)| labels.get(name) == Some(value))
-}
-
 /// Whether a list in a rule has a wildcard or one of `names`, with or without a subresource.
-fn names_any(rule: &Value, pointer: &str, names: &[&str]) -> bool {
+pub(super) fn names_any(rule: &Value, pointer: &str, names: &[&str]) -> bool {
     let mut entries = list(rule, pointer).iter().filter_map(|entry| entry.as_str()?.split('/').next());
     entries.any(|entry| entry == "*" || names.contains(&entry))
 }

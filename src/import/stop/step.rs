@@ -17,10 +17,6 @@ pub(super) const APPLICATIONS: &str = "applications.argoproj.io";
 pub(super) const GIT_REPOS: &str = "gitrepos.fleet.cattle.io";
 pub(super) const BUNDLES: &str = "bundles.fleet.cattle.io";
 pub(super) const BUNDLE_DEPLOYMENTS: &str = "bundledeployments.fleet.cattle.io";
-pub(super) const WEBHOOK_CONFIGURATIONS: [&str; 2] = [
-    "mutatingwebhookconfigurations.admissionregistration.k8s.io",
-    "validatingwebhookconfigurations.admissionregistration.k8s.io",
-];
 /// Custom resources that start workloads, and the field that suspends each.
 pub(super) const TRIGGERS: [(&str, &[&str]); 9] = [
     (KUSTOMIZATIONS, &["spec", "suspend"]),
@@ -33,8 +29,6 @@ pub(super) const TRIGGERS: [(&str, &[&str]); 9] = [
     ("scaledobjects.keda.sh", &["metadata", "annotations", "autoscaling.keda.sh/paused"]),
     ("scaledjobs.keda.sh", &["metadata", "annotations", "autoscaling.keda.sh/paused"]),
 ];
-/// A call to a Service without endpoints can hang until the webhook's timeout, which would add to the downtime.
-const WEBHOOK_TIMEOUT_SECONDS: i64 = 1;
 
 /// An object to stop or suspend.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,14 +38,12 @@ pub struct StopStep {
     pub phase: StopPhase,
     /// Whether the workload serves a webhook that sees other workloads. The reversal starts it before them.
     pub serves_webhook: bool,
-    /// For a webhook configuration, the webhooks whose backend is stopped.
-    pub webhooks: Vec<String>,
 }
 
 impl StopStep {
     pub(super) fn new(key: &ObjectKey, object: &Value, phase: StopPhase) -> Self {
         let api_version = text(object, "/apiVersion").to_owned();
-        Self { key: key.clone(), api_version, phase, serves_webhook: false, webhooks: Vec::new() }
+        Self { key: key.clone(), api_version, phase, serves_webhook: false }
     }
 
     /// Returns the merge patch that stops `live` and records its original values, or `None` if none is needed.
@@ -65,7 +57,7 @@ impl StopStep {
         }
         let mut desired = live.clone();
         restore_original(&mut desired)?;
-        let fields = self.fields(&desired, live);
+        let fields = self.fields(&desired);
         let mut record = StopRecord {
             uid: text(live, "/metadata/uid").to_owned(),
             phase: self.phase,
@@ -79,7 +71,7 @@ impl StopStep {
         Ok(merge_patch(live, &desired))
     }
 
-    fn fields(&self, original: &Value, live: &Value) -> Vec<StoppedField> {
+    fn fields(&self, original: &Value) -> Vec<StoppedField> {
         let mut fields = Vec::new();
         let mut change = |path: &[&str], value: Value| fields.push(StoppedField::new(original, path, value));
         match &*self.key.resource {
@@ -118,21 +110,13 @@ impl StopStep {
         if self.key.is(id::DAEMON_SETS) || is_rolling_out(&self.key, original) {
             change(&["spec", "revisionHistoryLimit"], json!(i32::MAX));
         }
-        for (webhook, current) in list(original, "/webhooks").iter().zip(list(live, "/webhooks")) {
-            let name = text(webhook, "/name");
-            // The two differ if the import of another namespace has stopped the backend.
-            if webhook != current || self.webhooks.iter().any(|stopped| stopped == name) {
-                change(&["webhooks", name, "failurePolicy"], json!("Ignore"));
-                change(&["webhooks", name, "timeoutSeconds"], json!(WEBHOOK_TIMEOUT_SECONDS));
-            }
-        }
         fields
     }
 }
 
 /// All resources whose objects a stop can patch, as `PLURAL.GROUP`.
 pub fn stoppable_resources() -> Vec<&'static str> {
-    WORKLOADS.into_iter().chain(WEBHOOK_CONFIGURATIONS).chain(TRIGGERS.map(|(resource, _)| resource)).collect()
+    WORKLOADS.into_iter().chain(TRIGGERS.map(|(resource, _)| resource)).collect()
 }
 
 /// Whether an object exists only because of an import: a copy pod, or the revision of a stopped DaemonSet.

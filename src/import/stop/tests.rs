@@ -141,17 +141,10 @@ fn shared_trigger_resumes_with_the_last_namespace() {
 
 #[test]
 fn stop_plan_orders_the_selected_workloads() {
-    let hook = |name: &str, group: &str| {
-        json!({
-            "name": name,
-            "clientConfig": { "service": { "namespace": "shop", "name": "hook" } },
-            "rules": [{ "apiGroups": [group], "resources": ["*"] }],
-        })
-    };
     let subjects = json!([{ "kind": "ServiceAccount", "name": "operator" }]);
     let binding = json!({ "roleRef": { "kind": "Role", "name": "scale" }, "subjects": subjects });
     let role = json!({ "rules": [{ "verbs": ["patch"], "resources": ["deployments/scale"] }] });
-    let operator = json!({ "metadata": { "labels": { "app": "hook" } }, "spec": { "serviceAccountName": "operator" } });
+    let operator = json!({ "spec": { "serviceAccountName": "operator" } });
     let plugin = json!({ "spec": { "volumes": [{ "hostPath": { "path": "/var/lib/kubelet/plugins_registry" } }] } });
     let (planned, report) = plan_of(&ClusterObjects::from([
         workload(WEB, json!({})),
@@ -168,18 +161,9 @@ fn stop_plan_orders_the_selected_workloads() {
         ),
         object("roles.rbac.authorization.k8s.io/shop/scale", role),
         object("rolebindings.rbac.authorization.k8s.io/shop/scale", binding),
-        object("services/shop/hook", json!({ "spec": { "selector": { "app": "hook" } } })),
-        object(HOOKS, json!({ "webhooks": [hook("workloads", "apps"), hook("custom", "example.com")] })),
     ]));
-    let expected = [
-        ("report", StopPhase::Triggers),
-        ("operator", StopPhase::Operators),
-        ("web", StopPhase::Workloads),
-        ("hooks", StopPhase::Webhooks),
-    ];
+    let expected = [("report", StopPhase::Triggers), ("operator", StopPhase::Operators), ("web", StopPhase::Workloads)];
     assert_eq!(phases(&planned), expected);
-    assert!(planned.steps[1].serves_webhook);
-    assert_eq!(planned.steps[3].webhooks, ["workloads"]);
     assert!(!report.is_blocked(), "{report:?}");
     let (key, late) = object("jobs.batch/shop/report-2", json!({ "metadata": owned_by("CronJob", "report") }));
     assert!(planned.step_for(&key, &late).is_some());
@@ -228,5 +212,57 @@ fn stop_waits_until_no_container_can_write() {
         (json!({ "spec": { "volumes": null } }), false),
     ] {
         assert_eq!(planned.waits_for(StopPhase::Workloads, &key, &merged(&pod, &edit)), expected, "{edit}");
+    }
+}
+
+#[test]
+fn webhook_backend_stops_only_if_the_source_works_without_it() {
+    let only_web = json!({ "objectSelector": { "matchLabels": { "app": "web" } } });
+    let optional = json!({ "failurePolicy": "Ignore" });
+    // The last column is `None` if the backend keeps running, and otherwise whether the reversal starts it first.
+    for (account, operation, resource, settings, expected) in [
+        ("default", "CREATE", "pods", &only_web, None),
+        ("default", "UPDATE", "pods", &optional, None),
+        ("default", "*", "widgets", &json!({}), Some(false)),
+        ("operator", "CREATE", "pods", &json!({}), None),
+        ("operator", "UPDATE", "deployments", &only_web, None),
+        ("operator", "DELETE", "pods", &only_web, None),
+        ("operator", "CREATE", "pods", &only_web, Some(true)),
+        ("operator", "*", "*", &optional, Some(true)),
+    ] {
+        let hook = json!({
+            "clientConfig": { "service": { "namespace": "shop", "name": "hook" } },
+            "rules": [{ "apiGroups": ["*"], "operations": [operation], "resources": [resource] }],
+        });
+        let subjects = json!([{ "kind": "ServiceAccount", "name": "operator" }]);
+        let binding = json!({ "roleRef": { "kind": "Role", "name": "all" }, "subjects": subjects });
+        let backend = json!({ "metadata": { "labels": { "app": "hook" } }, "spec": { "serviceAccountName": account } });
+        let (planned, report) = plan_of(&ClusterObjects::from([
+            workload(WEB, json!({ "metadata": { "labels": { "app": "web" } } })),
+            workload("deployments.apps/shop/hook", backend),
+            object(
+                "roles.rbac.authorization.k8s.io/shop/all",
+                json!({ "rules": [{ "verbs": ["*"], "resources": ["*"] }] }),
+            ),
+            object("rolebindings.rbac.authorization.k8s.io/shop/all", binding),
+            object("services/shop/hook", json!({ "spec": { "selector": { "app": "hook" } } })),
+            object(HOOKS, json!({ "webhooks": [merged(&hook, settings)] })),
+        ]));
+        let step = planned.steps.iter().find(|step| &*step.key.name == "hook");
+        assert_eq!(step.map(|step| step.serves_webhook), expected, "{account} {operation} {resource} {settings}");
+        assert!(planned.steps.iter().all(|step| step.key.is(id::DEPLOYMENTS)));
+        assert_eq!(report.warnings.is_empty(), expected == Some(false), "{report:?}");
+    }
+}
+
+#[test]
+fn unreachable_node_blocks_only_for_pods_with_shareable_storage() {
+    let node = object("nodes/off", json!({ "status": { "conditions": [{ "type": "Ready", "status": "Unknown" }] } }));
+    for (volume, expected) in [(json!({ "hostPath": {} }), false), (json!({ "nfs": {} }), true)] {
+        let (key, pod) = writer_pod(json!({}), "Always");
+        let pod = merged(&pod, &json!({ "spec": { "nodeName": "off", "volumes": [volume] } }));
+        let (planned, report) = plan_of(&ClusterObjects::from([node.clone(), (key.clone(), pod.clone())]));
+        assert_eq!(report.is_blocked(), expected, "{volume}");
+        assert_eq!(planned.waits_for(StopPhase::Workloads, &key, &pod), expected, "{volume}");
     }
 }

@@ -102,9 +102,6 @@ impl<'a> Reversal<'a> {
         for (resource, response) in resources.iter().zip(responses) {
             match response {
                 Ok((listed, _)) => objects.extend(listed),
-                Err(error) if error.code == Some(403) && self.namespace.is_some() && !resource.is_namespaced => {
-                    warnings::print(&format!("failed to list {}: {error}", resource.name));
-                }
                 Err(error) => self.problems.push(format!("failed to list {}: {error}", resource.name)),
             }
         }
@@ -129,17 +126,13 @@ impl<'a> Reversal<'a> {
         self.restore_stage(stopped, Stage::Pods).await?;
         self.restore_stage(stopped, Stage::WebhookBackends).await?;
         if tokio::time::timeout(BACKEND_TIMEOUT, self.wait_for_backends(stopped)).await.is_err() {
-            warnings::print("the backend of a webhook is not ready, so pods may start without that webhook");
+            warnings::print("the backend of a webhook is not ready, so pods may start late or without that webhook");
         }
         for phase in [StopPhase::Workloads, StopPhase::Operators, StopPhase::Triggers] {
             self.restore_stage(stopped, Stage::Rest(phase)).await?;
         }
         if let Err(failure) = self.remove_copied_records().await {
             warnings::print(failure.context("failed to remove the import's annotation from ReplicaSets").message());
-        }
-        // A webhook whose backend is still stopped would reject the next attempt.
-        if self.problems.is_empty() {
-            self.restore_stage(stopped, Stage::Rest(StopPhase::Webhooks)).await?;
         }
         Ok(())
     }
