@@ -57,6 +57,8 @@ pub enum VolumeJob {
     RestoreImages(Vec<ImageCatalog>),
     /// Measures a directory on the node, which an import may read.
     ProbeDirectory(String),
+    /// Reports whether the volume's data is an import of the same PersistentVolume that nothing has changed since.
+    CheckImported(JobVolume),
     /// Stages and installs data from another cluster. The stream then carries [`shoal_transfer::ImportPacket`]s.
     Import(ImportJob),
 }
@@ -88,7 +90,7 @@ pub struct ImportJob {
     pub volume: JobVolume,
     /// `NAMESPACE/NAME` of the volume's claim.
     pub claim: String,
-    /// Whether existing data goes to the trash. Otherwise it fails the job.
+    /// Whether existing data goes to the trash. Otherwise it fails the job, unless it is an unchanged import.
     pub overwrite: bool,
     pub origin: ImportOrigin,
 }
@@ -141,6 +143,7 @@ pub enum JobOutcome {
     },
     /// `None` if the directory does not exist.
     Probed(Option<DirectoryProbe>),
+    IsUnchangedImport(bool),
 }
 
 /// The state of a node's disk.

@@ -73,6 +73,7 @@ impl JobScope {
             | VolumeJob::CheckTrash(_)
             | VolumeJob::Inventory
             | VolumeJob::ProbeDirectory(_)
+            | VolumeJob::CheckImported(_)
             | VolumeJob::Import(_)
             | VolumeJob::Recover { .. }
             | VolumeJob::RestoreImages(_) => &[],

@@ -37,7 +37,7 @@ pub use manifest::TreeDigest;
 pub use pass::PassReport;
 pub use reserved::{reserve, reserved_ranges};
 pub use source::{CopySource, OmittedFiles};
-pub use survey::{quiet_stamp, used_bytes, used_bytes_without};
+pub use survey::{content_stamp, quiet_stamp, used_bytes, used_bytes_without};
 pub use target::{CopyTarget, LimitedTarget, has_reflinks};
 pub use walk::{WalkedEntry, walk};
 

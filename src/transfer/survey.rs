@@ -25,6 +25,18 @@ pub fn quiet_stamp(root: &Path) -> io::Result<Option<TreeDigest>> {
     Ok(is_quiet.then(|| TreeDigest::of(&hasher)))
 }
 
+/// A hash of the names and stamps below `root`. It survives a rename of `root`, but no change to its content.
+pub fn content_stamp(root: &Path) -> io::Result<u128> {
+    let mut hasher = Xxh3::new();
+    walk(root, &mut |found| {
+        if found.depth > 0 {
+            (found.path, found.entry.stamp()).hash(&mut hasher);
+        }
+        Ok(true)
+    })?;
+    Ok(hasher.digest128())
+}
+
 /// The disk space that a volume takes.
 pub fn used_bytes(root: &Path) -> io::Result<u64> {
     used_bytes_without(root, &BTreeSet::new())

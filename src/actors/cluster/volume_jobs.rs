@@ -4,6 +4,8 @@ mod import;
 mod recover;
 mod restore;
 mod save;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::Path;
@@ -148,7 +150,7 @@ impl OpenJob {
     }
 
     async fn serve_import(&self, job: ImportJob, mut link: ImportLink) {
-        let last = match self.import(&job, &mut link).await {
+        let last = match run_import(self.jobs.worker.as_deref(), self.cluster_level, &job, &mut link).await {
             Ok(trash_entry) => {
                 tracing::info!(volume = job.volume.name, "installed the data of an imported volume");
                 ImportMessage::Installed { trash_entry }
@@ -159,25 +161,6 @@ impl OpenJob {
             }
         };
         link.close_with(&last).await;
-    }
-
-    async fn import(&self, job: &ImportJob, link: &mut ImportLink) -> JobResult<Option<i64>> {
-        if self.cluster_level < level::RETURNING_NODES {
-            return Err("the cluster's upgrade is not finalized".into());
-        }
-        let worker = self.jobs.worker.as_ref().ok_or("this node stores no volume data")?;
-        let too_many = |_| format!("a node imports at most {MAX_OPEN_IMPORTS} volumes at once; use --namespace");
-        let _permit = worker.imports.try_acquire().map_err(too_many)?;
-        let volume = decode(&job.volume)?;
-        let check_not_moving = &|| worker.check_not_moving(&volume);
-        let incoming = import::IncomingVolume {
-            local: &worker.local,
-            clock: &*worker.clock,
-            volume: &volume,
-            job,
-            check_not_moving,
-        };
-        incoming.run(link).await
     }
 }
 
@@ -202,6 +185,10 @@ impl VolumeWorker {
             VolumeJob::RestoreImages(_) => Err("the job is not for a volume".into()),
             VolumeJob::Import(_) => Err("an import needs its own stream".into()),
             VolumeJob::ProbeDirectory(path) => import::probe(&self.local, &path).await.map(JobOutcome::Probed),
+            VolumeJob::CheckImported(volume) => {
+                let path = self.local.path(&decode(&volume)?)?;
+                import::is_unchanged(&self.local, &volume, &path).await.map(JobOutcome::IsUnchangedImport)
+            }
             VolumeJob::Inventory => Ok(JobOutcome::Inventory(self.local.inventory().await?)),
             VolumeJob::Recover { volume, claim, entry, accept_data_loss } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;
@@ -222,6 +209,26 @@ impl VolumeWorker {
             tracing::warn!(%error, path = %path.display(), "failed to remove temporary volume data");
         }
     }
+}
+
+/// Returns the trash entry of the data that was replaced.
+async fn run_import(
+    worker: Option<&VolumeWorker>,
+    cluster_level: u32,
+    job: &ImportJob,
+    link: &mut ImportLink,
+) -> JobResult<Option<i64>> {
+    if cluster_level < level::RETURNING_NODES {
+        return Err("the cluster's upgrade is not finalized".into());
+    }
+    let worker = worker.ok_or("this node stores no volume data")?;
+    let too_many = |_| format!("a node imports at most {MAX_OPEN_IMPORTS} volumes at once; use --namespace");
+    let _permit = worker.imports.try_acquire().map_err(too_many)?;
+    let volume = decode(&job.volume)?;
+    let check_not_moving = &|| worker.check_not_moving(&volume);
+    let incoming =
+        import::IncomingVolume { local: &worker.local, clock: &*worker.clock, volume: &volume, job, check_not_moving };
+    incoming.run(link).await
 }
 
 async fn unless_cancelled<T>(link: &JobLink, work: impl Future<Output = T>) -> io::Result<T> {

@@ -146,6 +146,7 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
         | VolumeJob::CheckTrash(_)
         | VolumeJob::Inventory
         | VolumeJob::ProbeDirectory(_)
+        | VolumeJob::CheckImported(_)
         | VolumeJob::Import(_)
         | VolumeJob::Recover { .. }
         | VolumeJob::RestoreImages(_) => Err(Error::Invalid("unexpected job".into())),

@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::terminal::escape;
 use shoal_archive::{DirectoryProbe, ImportJob, ImportLink, ImportOrigin, JobOutcome, JobStream, JobVolume};
 use shoal_archive::{NodeSurvey, VolumeHosts as _, VolumeJob, VolumeKey, request_job};
+use shoal_kube::json::text;
 use shoal_transfer::{IMPORT_VERSION, ImportMessage, ImportPass, ImportProgress, PassSummary};
 
 const MAX_CATCH_UP_PASSES: usize = 5;
@@ -36,7 +37,7 @@ pub(crate) struct TransferTarget<'a> {
     pub node: &'a str,
     /// The local PersistentVolume as it will be written. It need not exist yet.
     pub volume: &'a Value,
-    /// Whether existing data goes to the trash. Otherwise it fails the transfer.
+    /// Whether existing data goes to the trash. Otherwise it fails the transfer, unless it is an unchanged import.
     pub overwrite: bool,
 }
 
@@ -68,6 +69,14 @@ pub(crate) async fn survey(session: &Session, node: &str, volumes: &[&Value]) ->
 pub(crate) async fn fits_trash(session: &Session, node: &str, volumes: &[&Value]) -> Result<bool, Failure> {
     match request(session, node, &VolumeJob::CheckTrash(volumes.iter().copied().map(job_volume).collect())).await? {
         JobOutcome::FitsTrash(fits) => Ok(fits),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Whether the node's data of this PersistentVolume is as an earlier import left it. It changes nothing.
+pub(crate) async fn is_unchanged_import(session: &Session, node: &str, volume: &Value) -> Result<bool, Failure> {
+    match request(session, node, &VolumeJob::CheckImported(job_volume(volume))).await? {
+        JobOutcome::IsUnchangedImport(is_unchanged) => Ok(is_unchanged),
         _ => Err(unexpected()),
     }
 }
@@ -194,10 +203,6 @@ async fn request(session: &Session, node: &str, job: &VolumeJob) -> Result<JobOu
 fn job_volume(volume: &Value) -> JobVolume {
     let name = text(volume, "/metadata/name").to_owned();
     JobVolume { name, object: volume.to_string().into(), key: VolumeKey::default() }
-}
-
-fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
 fn from_source(error: io::Error) -> Failure {

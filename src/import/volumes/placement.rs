@@ -1,6 +1,6 @@
 //! Finds the node of each volume on the source, and chooses its node on the target.
 //!
-//! The choice does not depend on free space, so a repeated import finds the data that an interrupted one has staged.
+//! The choice does not depend on free space, so a repeated import finds the data that an interrupted one has installed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

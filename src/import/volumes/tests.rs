@@ -168,9 +168,17 @@ fn storage_classes_have_one_default() {
 
 #[test]
 fn existing_data_is_replaced_only_on_request() {
-    let data = |has_object, is_busy, is_source_stopped| Some(ExistingData { has_object, is_busy, is_source_stopped });
+    let data = |has_object, is_busy, is_source_stopped| {
+        Some(ExistingData { has_object, is_unchanged_import: false, is_busy, is_source_stopped })
+    };
+    let unchanged = |has_object, is_busy| {
+        Some(ExistingData { has_object, is_unchanged_import: true, is_busy, is_source_stopped: false })
+    };
     for (existing, may_overwrite, expected) in [
         (None, true, Some(CopyAction::Copy)),
+        (unchanged(false, false), false, Some(CopyAction::Refresh)),
+        (unchanged(false, true), false, None),
+        (unchanged(true, false), false, None),
         (data(true, true, true), false, Some(CopyAction::Keep)),
         (data(true, false, false), false, None),
         (data(false, false, true), false, None),

@@ -10,17 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
+use serde_json::Value;
 use tokio::time::timeout;
 
-use shoal_archive::{DirectoryProbe, ImportJob, ImportLink, ImportOrigin};
+use shoal_archive::{DirectoryProbe, ImportJob, ImportLink, ImportOrigin, JobVolume};
+use shoal_kube::json::text;
+use shoal_model::json_text;
 use shoal_procedure::copies::{CopyLabel, DataIdentity};
 use shoal_runtime::volume::{LocalVolumes, NodeVolume, Replacement, TrashRequest};
-use shoal_transfer::{ImportMessage, SpaceCheck, StagedImport, has_reflinks, used_bytes};
+use shoal_transfer::{ImportMessage, SpaceCheck, StagedImport, content_stamp, has_reflinks, used_bytes};
 use shoal_world::clock::Clock;
 use shoal_world::task::spawn_blocking;
 
 /// Longer than the node takes to notice that the client of an earlier import is lost.
 const HOLD_TIMEOUT: Duration = Duration::from_mins(3);
+const ORIGIN_PREFIX: &str = "import:";
 
 type ImportResult<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -40,6 +44,14 @@ pub(super) async fn probe(local: &LocalVolumes, path: &str) -> ImportResult<Opti
     Ok(found.map_err(|error| format!("failed to read {path}: {error}"))?)
 }
 
+/// Whether the data at `path` was imported from this PersistentVolume and has not changed since.
+///
+/// An import that ends between the installation and the write of its objects leaves such data.
+pub(super) async fn is_unchanged(local: &Arc<LocalVolumes>, volume: &JobVolume, path: &Path) -> ImportResult<bool> {
+    let recorded = local.label(path).await?.unwrap_or_default().origin;
+    Ok(recorded.starts_with(ORIGIN_PREFIX) && origin_of(volume, path).await? == recorded)
+}
+
 impl IncomingVolume<'_> {
     /// Returns the trash entry of the data that was replaced.
     pub(super) async fn run(&self, link: &mut ImportLink) -> ImportResult<Option<i64>> {
@@ -53,7 +65,8 @@ impl IncomingVolume<'_> {
         let staged = self.local.staged_path(&staging)?;
         let imported = async {
             self.local.stage(&staging).await?;
-            self.set_label(&staged, LocalVolumes::UNFINISHED).await?;
+            let origin = format!("{}{}", LocalVolumes::UNFINISHED, self.volume.handle);
+            self.set_label(&staged, origin).await?;
             let copy = self.open(&staged, link).await?;
             receive(copy, link).await?;
             self.install(&staged, had_data).await
@@ -71,16 +84,17 @@ impl IncomingVolume<'_> {
     /// Returns whether the volume has data, which may then be replaced.
     async fn check_destination(&self) -> ImportResult<bool> {
         (self.check_not_moving)()?;
-        if !self.local.path(self.volume)?.try_exists()? {
+        let path = self.local.path(self.volume)?;
+        if !path.try_exists()? {
             return Ok(false);
         }
-        if !self.job.overwrite {
+        if !self.job.overwrite && !is_unchanged(self.local, &self.job.volume, &path).await? {
             return Err("the volume already has data; pass --overwrite-volumes to move it to the trash".into());
         }
         if !self.local.users(self.volume).await?.is_empty() {
             return Err("a pod uses the volume; stop it before you overwrite the data".into());
         }
-        if !self.local.fits_trash(std::slice::from_ref(self.volume)).await? {
+        if self.job.overwrite && !self.local.fits_trash(std::slice::from_ref(self.volume)).await? {
             return Err("the trash cannot keep the volume's data; raise undo.max_volume_bytes and undo.keep".into());
         }
         Ok(true)
@@ -114,25 +128,28 @@ impl IncomingVolume<'_> {
     }
 
     async fn install(&self, staged: &Path, had_data: bool) -> ImportResult<Option<i64>> {
+        let origin = origin_of(&self.job.volume, staged).await?;
         let has_data = self.check_destination().await?;
         if had_data && !has_data {
             return Err("the volume has left the node since the import began".into());
         }
-        self.set_label(staged, "import:").await?;
+        self.set_label(staged, origin).await?;
         if !has_data {
             self.local.install_synced(self.volume, staged).await?;
             return Ok(None);
         }
-        let request = TrashRequest { claim: self.job.claim.clone(), now: self.clock.now(), accepts_loss: false };
+        // An unchanged import holds no writes of this cluster, so it need not fit into the trash.
+        let accepts_loss = !self.job.overwrite;
+        let request = TrashRequest { claim: self.job.claim.clone(), now: self.clock.now(), accepts_loss };
         let replaced = self.local.replace(self.volume, staged, request).await?;
         Ok(if let Replacement::Trashed(entry) = replaced { Some(entry) } else { None })
     }
 
     /// Imported data has a new identity, so that no backup of earlier data under this name passes for a copy of it.
-    async fn set_label(&self, staged: &Path, kind: &str) -> ImportResult<()> {
+    async fn set_label(&self, staged: &Path, origin: String) -> ImportResult<()> {
         let (name, time) = (&self.volume.handle, self.clock.now());
         let data = DataIdentity { volume: name.clone(), created: time };
-        let label = CopyLabel { data, time, origin: format!("{kind}{name}") };
+        let label = CopyLabel { data, time, origin };
         Ok(self.local.set_label(staged, label).await?)
     }
 }
@@ -152,6 +169,14 @@ async fn receive(mut copy: StagedImport, link: &mut ImportLink) -> ImportResult<
             link.send_message(&ImportMessage::Applied(summary)).await?;
         }
     }
+}
+
+/// The origin in the label of imported data, which identifies the PersistentVolume and the current state of the files.
+async fn origin_of(volume: &JobVolume, path: &Path) -> ImportResult<String> {
+    let path = path.to_owned();
+    let stamp = spawn_blocking(move || content_stamp(&path)).await??;
+    let object = json_text::read::<Value>(&volume.object)?;
+    Ok(format!("{ORIGIN_PREFIX}{}:{stamp:x}", text(&object, "/metadata/uid")))
 }
 
 fn measure(volumes: &Path, directory: &Path) -> io::Result<Option<DirectoryProbe>> {
@@ -179,66 +204,4 @@ fn staging_name(volume: &str) -> String {
     let hash = digest(&SHA256, volume.as_bytes());
     let suffix: String = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
     format!("import_{volume:.40}_{suffix}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use shoal_archive::{JobVolume, VolumeKey};
-    use shoal_runtime::volume::CopySettings;
-    use shoal_transfer::ImportPass;
-    use shoal_world::clock::SystemClock;
-
-    /// Imports `top/original` with a client that disconnects after `requests`, and returns the error.
-    async fn import(top: &Path, requests: &[ImportMessage]) -> Option<String> {
-        let local = Arc::new(LocalVolumes::new(top.join("volumes"), CopySettings::default()));
-        let volume = NodeVolume { handle: "data".into(), size_bytes: 1 << 20, ..NodeVolume::default() };
-        let job = ImportJob {
-            volume: JobVolume { name: "data".into(), object: bytes::Bytes::new(), key: VolumeKey::default() },
-            claim: String::new(),
-            overwrite: false,
-            origin: ImportOrigin::Directory(top.join("original").display().to_string()),
-        };
-        let (near, far) = tokio::io::duplex(1024);
-        let node = async {
-            let check_not_moving = &|| ImportResult::Ok(());
-            let incoming =
-                IncomingVolume { local: &local, clock: &SystemClock, volume: &volume, job: &job, check_not_moving };
-            let mut link = ImportLink::new(Box::new(far));
-            incoming.run(&mut link).await.err().map(|error| error.to_string())
-        };
-        let client = async {
-            let mut link = ImportLink::new(Box::new(near));
-            link.receive().await?;
-            for request in requests {
-                link.send_message(request).await?;
-                link.receive().await?;
-            }
-            io::Result::Ok(())
-        };
-        Box::pin(futures::future::join(node, client)).await.0
-    }
-
-    #[tokio::test]
-    async fn import_installs_only_a_finished_copy_and_leaves_nothing_staged() {
-        let top = tempfile::tempdir().unwrap();
-        let top = top.path();
-        fs::create_dir(top.join("original")).unwrap();
-        fs::write(top.join("original/file"), "rows").unwrap();
-        let install_after = |pass| vec![ImportMessage::Start(pass), ImportMessage::Install];
-        for (requests, expected, is_installed) in [
-            (vec![ImportMessage::Start(ImportPass::Last)], Some("the connection was closed"), false),
-            (install_after(ImportPass::Verify), Some("the copy is not finished"), false),
-            (install_after(ImportPass::Last), None, true),
-            (install_after(ImportPass::Last), Some("the volume already has data"), true),
-        ] {
-            let error = import(top, &requests).await;
-            assert_eq!(error.as_deref().and_then(|error| error.split(';').next()), expected);
-            assert_eq!(top.join("volumes/data/file").exists(), is_installed);
-            assert_eq!(fs::read_dir(top.join("volumes/.staging")).unwrap().count(), 0);
-        }
-        for refused in [top.to_owned(), top.join("volumes/data"), top.join("original/file"), "relative".into()] {
-            assert!(measure(&top.join("volumes"), &refused).is_err(), "{}", refused.display());
-        }
-    }
 }

@@ -13,7 +13,7 @@ use crate::backup::progress::describe_size;
 use crate::client::{JSON, Session, escape};
 use crate::failure::Failure;
 use crate::import::stop::is_allowed;
-use crate::import::transfer::{fits_trash, probe, survey};
+use crate::import::transfer::{fits_trash, is_unchanged_import, probe, survey};
 use shoal_import::objects::{ImportContext, object_key};
 use shoal_import::report::ImportReport;
 use shoal_import::stop::is_claim_stopped;
@@ -91,20 +91,26 @@ impl VolumePreflight<'_> {
         for &volume in volumes {
             let key = volume.key();
             let is_moving = self.context.target.get(&key).and_then(ActiveMove::of_json).is_some();
-            let existing = disk.present.contains(&volume.name).then(|| ExistingData {
+            let is_present = disk.present.contains(&volume.name);
+            let is_unchanged =
+                is_present && !volume.is_imported && is_unchanged_import(self.target, node, &volume.object).await?;
+            let existing = is_present.then(|| ExistingData {
                 has_object: volume.is_imported,
+                is_unchanged_import: is_unchanged,
                 is_busy: is_moving || disk.in_use.contains(&volume.name),
                 is_source_stopped: is_claim_stopped(self.context.source, self.stopped, &volume.claim),
             });
             match CopyAction::choose(existing, self.flags.overwrite_volumes) {
                 Err(problem) => self.report.decision(&key, problem),
                 Ok(CopyAction::Keep) => {
-                    self.report.note(format!("volume {} keeps the data that it has in Shoal", volume.name))
+                    self.report.note(format!("volume {} keeps the data that it has in Shoal", volume.name));
                 }
                 Ok(action) => {
                     let overwrite = action == CopyAction::Overwrite;
                     if overwrite {
                         self.report.warning(&key, "its data in Shoal is replaced and goes to the trash");
+                    } else if action == CopyAction::Refresh {
+                        self.report.note(format!("volume {} replaces the unused copy of an earlier run", volume.name));
                     }
                     copies.push(PlannedCopy { volume: volume.clone(), overwrite, route: None, is_deferred: false });
                 }
