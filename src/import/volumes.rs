@@ -32,6 +32,8 @@ const NETWORK_DRIVER_WORDS: [&str; 11] =
     ["nfs", "smb", "cifs", "efs", "file", "filestore", "s3", "blob", "gcsfuse", "juicefs", "rclone"];
 const CLAIM_PROVISIONERS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
+/// A node's limit for the name of a volume's directory.
+const MAX_NAME_BYTES: usize = 64;
 const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
 const PORTABLE_FIELDS: [&str; 6] =
     ["accessModes", "capacity", "claimRef", "storageClassName", "volumeMode", RECLAIM_POLICY];
@@ -47,6 +49,7 @@ pub fn translate(
     placement::place(context, &mut volumes, report);
     check_overlaps(&volumes, report);
     check_drivers(&volumes, objects, report);
+    report_ownership_changes(context.source, &volumes, report);
     classes::translate(context, &volumes, objects, report);
     for volume in &mut volumes {
         if !volume.is_imported {
@@ -97,8 +100,9 @@ fn classify(
         return None;
     } else if text(&volume, "/spec/volumeMode") == "Block" {
         report.decision(key, format!("block volumes are not copied; {}", manual_remedy(&key.name)));
-    } else if key.name.contains('.') {
-        report.decision(key, format!("the name of a local volume cannot contain a dot; {}", manual_remedy(&key.name)));
+    } else if key.name.contains('.') || key.name.len() > MAX_NAME_BYTES {
+        let problem = format!("a local volume's name has no dot and at most {MAX_NAME_BYTES} characters");
+        report.decision(key, format!("{problem}; {}", manual_remedy(&key.name)));
     } else {
         let uid = at(&volume, "/metadata/uid");
         return Some(VolumeImport {
@@ -163,6 +167,22 @@ fn check_drivers(volumes: &[VolumeImport], objects: &ClusterObjects, report: &mu
             key,
             format!("local volumes replace the driver {driver}, which must stay on the source; pass --skip {skipped}"),
         );
+    }
+}
+
+/// The kubelet ignores `fsGroup` for hostPath volumes, which older releases of k3s provision.
+fn report_ownership_changes(source: &ClusterObjects, volumes: &[VolumeImport], report: &mut ImportReport) {
+    for volume in
+        volumes.iter().filter(|volume| !volume.is_imported && at(&volume.object, "/spec/hostPath").is_object())
+    {
+        let is_claim = |mounted: &Value| text(mounted, "/persistentVolumeClaim/claimName") == &*volume.claim.name;
+        let group = of_resource(source, "pods")
+            .filter(|(key, pod)| key.namespace == volume.claim.namespace && pod_volumes(pod).iter().any(is_claim))
+            .find_map(|(_, pod)| at(pod, "/spec/securityContext/fsGroup").as_u64());
+        if let Some(group) = group {
+            let message = format!("fsGroup had no effect on the source; in Shoal, group {group} can write the files");
+            report.warning(&volume.key(), message);
+        }
     }
 }
 

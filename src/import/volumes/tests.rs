@@ -99,6 +99,27 @@ fn volume_source_decides_whether_data_is_copied() {
 }
 
 #[test]
+fn unusable_volume_name_needs_a_decision() {
+    for (name, is_blocked) in [("a.b".to_owned(), true), ("a".repeat(65), true), ("a".repeat(64), false)] {
+        let mut clusters = Clusters::new(&[("new", "")]);
+        clusters.add_volume(&name, "old1", directory("/a"));
+        assert_eq!(clusters.translate().2.is_blocked(), is_blocked, "{name}");
+    }
+}
+
+#[test]
+fn new_effect_of_fs_group_is_reported() {
+    for (spec, expected) in [(directory("/a"), true), (json!({ "local": { "path": "/a" } }), false)] {
+        let mut clusters = Clusters::new(&[("new", "")]);
+        clusters.add_volume("a", "old1", spec);
+        let volume = json!({ "persistentVolumeClaim": { "claimName": "a" } });
+        let pod = json!({ "kind": "Pod", "spec": { "securityContext": { "fsGroup": 7 }, "volumes": [volume] } });
+        clusters.source.insert(key("pods/shop/web"), pod);
+        assert_eq!(clusters.translate().2.warnings.iter().any(|entry| entry.message.contains("group 7")), expected);
+    }
+}
+
+#[test]
 fn half_of_a_binding_is_reported() {
     for (removed, is_blocked) in [("persistentvolumeclaims/shop/a", false), ("persistentvolumes/a", true)] {
         let mut clusters = Clusters::new(&[("new", "")]);
