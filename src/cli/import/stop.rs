@@ -31,6 +31,8 @@ const RESTART_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RESTARTS: usize = 3;
 /// The wait fails if no pod stops within the longest grace period plus this time.
 const TERMINATION_MARGIN: Duration = Duration::from_secs(30);
+const PROGRESS_DELAY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_GRACE_SECONDS: i64 = 1800;
 
 /// Adds a decision for each permission that the stop or its reversal lacks.
@@ -158,6 +160,7 @@ async fn wait_for_pods(session: &Session, plan: &StopPlan, phase: StopPhase) -> 
     let mut last_progress = Instant::now();
     let mut fewest_pods = usize::MAX;
     let mut restarts = 0;
+    let mut next_message = Instant::now() + PROGRESS_DELAY;
     loop {
         let pods = find_pods(session, plan, phase).await?;
         // A controller that keeps running gets the time to react, so that a restart is noticed.
@@ -174,6 +177,10 @@ async fn wait_for_pods(session: &Session, plan: &StopPlan, phase: StopPhase) -> 
             }
             patch_all(session, plan, running).await?;
             next_check = Instant::now() + RESTART_CHECK_INTERVAL;
+        }
+        if let Some((key, pod)) = pods.first().filter(|_| Instant::now() >= next_message) {
+            eprintln!("waiting for {key} to stop; its grace period is {} s", grace_period(pod).as_secs());
+            next_message = Instant::now() + PROGRESS_INTERVAL;
         }
         // A StatefulSet stops one pod at a time.
         if pods.len() < fewest_pods {
