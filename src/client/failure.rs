@@ -47,7 +47,8 @@ impl Failure {
     /// Prints it, coloured where a person reads it.
     pub fn report(&self) -> ExitCode {
         let label = if super::terminal::colours_stderr() { "\x1b[1;31merror\x1b[0m" } else { "error" };
-        std::eprintln!("{label}: {}", crate::terminal::escape(&self.message));
+        let line = format!("{label}: {}\n", crate::terminal::escape(&self.message));
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
         ExitCode::from(self.code)
     }
 }

@@ -1,6 +1,7 @@
 //! Prints the `Warning` headers of API responses to standard error, each text once.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 
 use http::HeaderMap;
 use parking_lot::Mutex;
@@ -29,7 +30,8 @@ impl ServerWarnings {
 /// Prints a warning without the control characters that a server or a file put into it.
 pub fn print(text: &str) {
     let label = if crate::terminal::colours_stderr() { "\x1b[1;33mwarning\x1b[0m" } else { "warning" };
-    std::eprintln!("{label}: {}", text.replace(char::is_control, " "));
+    // A command that outlives its terminal must not panic.
+    let _ = writeln!(std::io::stderr(), "{label}: {}", text.replace(char::is_control, " "));
 }
 
 /// The texts of a header of the form `299 - "text"`. A proxy can join several with commas.
