@@ -1,4 +1,4 @@
-//! Input that a node reads from pull Secrets, registries, images, pods, plugins and the source of a volume move.
+//! Input that a node reads from pull Secrets, registries, images, pods, plugins and the source of a volume move or import.
 #![no_main]
 
 #[path = "node_input/confined.rs"]
@@ -27,7 +27,7 @@ use shoal_runtime::logs::cri::{LogLine, Splitter, Stream};
 use shoal_runtime::logs::{LogFiles, LogSource as _, ReadOptions};
 use shoal_runtime::oci::user::Database;
 use shoal_runtime::probe::{NetProber, Prober as _, Target};
-use shoal_transfer::{CopyTarget, FrameCodec, FrameSink as _, LimitedTarget};
+use shoal_transfer::{CopyTarget, FrameCodec, FrameSink as _, ImportPacket, LimitedTarget, StagedImport};
 use shoal_world::directory::Directory;
 use tokio::net::TcpListener;
 
@@ -79,6 +79,7 @@ shoal_fuzz::entry_points!(
     plugins::csi => [plugins::CSI],
     plugins::device => [plugins::device_responses()],
     plugins::dra => [plugins::DRA],
+    volume_import => [import_packets()],
 );
 
 /// The first line is the image.
@@ -256,6 +257,31 @@ fn volume_move(bytes: &[u8]) {
             }
         }
     });
+}
+
+/// The input is the packets that a node receives for one volume.
+fn volume_import(bytes: &[u8]) {
+    in_empty_directory(|directory| {
+        let volume = directory.join("volume");
+        fs::create_dir(&volume).expect("the tmpfs is writable");
+        let mut staged = StagedImport::create(&volume, None, Box::new(|| Ok(1 << 20)), Arc::default())
+            .expect("the directory is empty");
+        let mut remaining = bytes;
+        // Each packet can cost a verification.
+        for _ in 0..16 {
+            if ImportPacket::read(&mut remaining).and_then(|packet| staged.apply(&packet)).is_err() {
+                return;
+            }
+        }
+    });
+}
+
+fn import_packets() -> Vec<u8> {
+    let encode = |value: serde_json::Value| rmp_serde::to_vec(&value).expect("JSON is encodable");
+    let with_length = |body: Vec<u8>| [(body.len() as u32).to_be_bytes().to_vec(), body].concat();
+    let frame = zstd::bulk::compress(&encode(json!(["a", { "File": [1] }])), -1).expect("zstd is available");
+    let sent = encode(json!({ "Sent": ["Last", [1, 2], [2, 1, 0]] }));
+    [vec![0], with_length(with_length(frame)), vec![1], with_length(sent)].concat()
 }
 
 fn frames() -> Vec<u8> {

@@ -129,7 +129,7 @@ impl ImportPacket {
         message_pack::decode::<ImportMessage>(self.body()).map(Some).map_err(|_| malformed())
     }
 
-    pub(crate) fn read(input: &mut dyn io::Read) -> io::Result<Self> {
+    pub fn read(input: &mut dyn io::Read) -> io::Result<Self> {
         let mut header = [0; Self::HEADER_BYTES];
         input.read_exact(&mut header)?;
         let mut packet = Self::with_header(header)?;

@@ -21,6 +21,7 @@ use crate::volume::{NodeVolume, Publication, VolumeDriver as _, VolumeRecord, pr
 use crate::{Error, mounts};
 use shoal_model::Timestamp;
 use shoal_node::volume::PROVISIONER;
+use shoal_transfer::{ImportMessage, ImportPacket, ImportPass, StagedImport};
 
 const MIB: u64 = 1 << 20;
 /// Appends to two files in turn, so that their lengths differ by at most one at any instant. A large file is between them
@@ -195,6 +196,25 @@ async fn idle_volume_is_copied_without_a_freeze() {
             assert_eq!(fs::read_to_string(host.mount(&clone, &["reader"]).await.join("rows")).unwrap(), rows);
         }
     }
+}
+
+#[test]
+fn import_on_xfs_shares_blocks_and_keeps_the_original() {
+    let host = Host::new("xfs");
+    let [original, copy] = ["original", "copy"].map(|name| host.data.join(name));
+    fs::create_dir(&original).unwrap();
+    fs::create_dir(&copy).unwrap();
+    let mut staged =
+        StagedImport::create(&copy, Some(original.as_path()), Box::new(|| Ok(u64::MAX)), Arc::default()).unwrap();
+    for (pass, rows) in [(ImportPass::Copy, "one"), (ImportPass::Verify, "two"), (ImportPass::Last, "six")] {
+        fs::write(original.join("rows"), rows).unwrap();
+        let summary = staged.apply(&ImportPacket::of(&ImportMessage::Start(pass)).unwrap()).unwrap().unwrap();
+        assert_eq!((summary.total_bytes, summary.sent_bytes), (3, 0));
+        assert_eq!(fs::read_to_string(copy.join("rows")).unwrap(), rows);
+    }
+    assert!(staged.is_finished());
+    fs::write(copy.join("rows"), "ten").unwrap();
+    assert_eq!(fs::read_to_string(original.join("rows")).unwrap(), "six");
 }
 
 #[tokio::test]
