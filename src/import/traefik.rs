@@ -36,6 +36,8 @@ use self::routes::{RouteSchemes, TraefikRoute};
 use crate::objects::{ClusterObjects, ImportContext, key_text, object_key, of_resource, of_resource_mut};
 use crate::report::ImportReport;
 
+/// Backends that have no purpose without Traefik.
+const INTERNAL_SERVICES: [&str; 4] = ["api@internal", "dashboard@internal", "ping@internal", "prometheus@internal"];
 /// Parts of the names of Traefik's options that have no translation, and the advice for each.
 const OPTION_NOTES: [(&str, &str); 4] = [
     (
@@ -87,6 +89,11 @@ pub fn translate(context: &ImportContext<'_>, objects: &mut ClusterObjects, repo
     translation.review_target(&hosts);
     translation.finish(report);
     share_hosts(&config, &hosts, objects);
+    let service = context.source.get(&object_key("services", "kube-system", "traefik"));
+    if let Some(address) = service.and_then(|service| non_empty(text(service, "/status/loadBalancer/ingress/0/ip"))) {
+        report
+            .note(format!("Clients reach Traefik at {address}. Point DNS at the addresses in: kubectl get ingress -A"));
+    }
 }
 
 impl Translation<'_> {
@@ -101,7 +108,7 @@ impl Translation<'_> {
         match route.schemes {
             RouteSchemes::Private => self.refuse(route.key, "it is not on the entry point web or websecure"),
             RouteSchemes::Unreachable => {
-                self.warn(route.key, "is not served: no plain HTTP request reaches it in Traefik")
+                self.warn(route.key, "is not served: no plain HTTP request reaches it in Traefik");
             }
             RouteSchemes::Http => {}
             _ if output::uses_resolver(self.config, route.object) => self.warn(
@@ -176,10 +183,10 @@ impl Translation<'_> {
                     }
                     _ if !self.objects.contains_key(key) => {}
                     _ if self.config.is_ignored(key) => {
-                        self.warn(key, "is not served: the source's Traefik ignores it too")
+                        self.warn(key, "is not served: the source's Traefik ignores it too");
                     }
                     "tlsoptions" => {
-                        self.warn(key, "has no effect; the proxy accepts TLS 1.2 and 1.3 with its own ciphers")
+                        self.warn(key, "has no effect; the proxy accepts TLS 1.2 and 1.3 with its own ciphers");
                     }
                     "ingressroutes" if list(object, "/spec/parentRefs").is_empty() => {}
                     "ingressroutes" => self.refuse(key, "parentRefs is not supported"),
@@ -207,10 +214,7 @@ impl Translation<'_> {
 
     fn finish(mut self, report: &mut ImportReport) {
         for (key, why) in &self.faults {
-            let remedy = format!(
-                "Add --keep-traefik to run Traefik on Shoal, or --skip {} to leave its routes unserved",
-                key_text(key)
-            );
+            let remedy = "Add --keep-traefik to run Traefik on Shoal, change the source, or --skip this object";
             report.decision(key, format!("cannot be translated: {why}. {remedy}"));
         }
         for (key, message) in self.warnings {
@@ -243,7 +247,13 @@ impl Translation<'_> {
     }
 
     fn refuse(&mut self, key: &ObjectKey, why: &str) {
-        self.faults.insert((key.clone(), why.to_owned()));
+        let routes = self.config.context.source.get(key).map(|object| list(object, "/spec/routes")).unwrap_or_default();
+        let is_internal = |route: &Value| INTERNAL_SERVICES.contains(&text(route, "/services/0/name"));
+        if !routes.is_empty() && routes.iter().all(is_internal) {
+            self.warn(key, "is not served: it publishes only Traefik's own dashboard, health check or metrics");
+        } else {
+            self.faults.insert((key.clone(), why.to_owned()));
+        }
     }
 
     fn warn(&mut self, key: &ObjectKey, message: &str) {

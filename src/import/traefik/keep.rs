@@ -49,6 +49,9 @@ pub(super) fn prepare(
                        address, or change ingress.http_port and ingress.https_port";
         report.warning(&key, message);
     }
+    if config.has_option("certificatesresolvers.") {
+        report.warning(&key, "Traefik orders all certificates again unless its acme.json is on an imported volume");
+    }
     report.note(format!(
         "Traefik keeps serving its routes. To give it new Ingresses without a class too, run: \
          kubectl annotate ingressclass shoal {DEFAULT_CLASS}=false --overwrite"
