@@ -25,6 +25,9 @@ const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 const API_SERVICES: &str = "apiservices.apiregistration.k8s.io";
 /// Without these, the import cannot find the volumes and their writers.
 const ESSENTIAL: [&str; 5] = ["namespaces", "nodes", "pods", "persistentvolumes", "persistentvolumeclaims"];
+/// With Traefik's own resources, these determine the middlewares of a route.
+const ROUTE_INPUTS: [&str; 4] =
+    ["ingresses.networking.k8s.io", "deployments.apps", "daemonsets.apps", "helmchartconfigs.helm.cattle.io"];
 /// A refresh lists a resource with fewer objects at once, without first comparing their versions.
 const MIN_OBJECTS_TO_COMPARE: usize = 10;
 /// Limits the downtime that a stopped conversion webhook adds to a refresh.
@@ -119,10 +122,30 @@ impl SourceState {
             report
                 .note(format!("the kubeconfig cannot list these resources in other namespaces: {}", names.join(", ")));
         }
+        self.report_unchecked_routes(options, report);
         let mut aggregated = self.aggregated_groups();
         aggregated.retain(|group| !group.ends_with("metrics.k8s.io"));
         if !aggregated.is_empty() {
             report.note(format!("the objects of aggregated APIs are not read: {}", aggregated.join(", ")));
+        }
+    }
+
+    /// Traefik's arguments, and routes in other namespaces, can restrict access to an imported route.
+    fn report_unchecked_routes(&self, options: &ImportOptions, report: &mut ImportReport) {
+        let has_traefik = self.resources.iter().any(|resource| resource.name.contains(".traefik."));
+        let mut unread = self.partial.iter().chain(self.failures.keys());
+        let hidden = unread.find(|name| name.contains(".traefik.") || ROUTE_INPUTS.contains(&name.as_str()));
+        let Some(hidden) = hidden.filter(|_| has_traefik) else { return };
+        for key in self.objects.keys().filter(|key| matches!(key.group_plural().1, "ingresses" | "ingressroutes")) {
+            if options.namespace.as_deref().is_none_or(|name| name == &*key.namespace) && !options.skip.contains(key) {
+                report.decision(
+                    key,
+                    format!(
+                        "its access rules in Traefik are unknown, because not all {hidden} were read; \
+                         use a kubeconfig that can list them in all namespaces, or pass --skip {key}"
+                    ),
+                );
+            }
         }
     }
 
