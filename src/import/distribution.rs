@@ -16,6 +16,8 @@ const METRICS: &str = "part of the old distribution: metrics-server";
 const NETWORK: &str = "part of the old distribution: its pod and Service network";
 const STORAGE: &str = "part of the old distribution: the local-path provisioner";
 const TRAEFIK: &str = "part of the old distribution: Traefik";
+const KUBE_VIP: &str = "kube-vip is replaced by the settings api.address and network.load_balancer_pools";
+pub const METALLB: &str = "MetalLB is replaced by the setting network.load_balancer_pools";
 
 const SYSTEM_NAMESPACE: &str = "kube-system";
 const OWNER_KIND: &str = "objectset.rio.cattle.io/owner-gvk";
@@ -26,6 +28,8 @@ const NAMES: &[(&str, &[&str])] = &[
     (DNS, &["coredns", "system:coredns", "kube-dns", "kube-dns-*", "node-local-dns", "rke2-coredns*"]),
     (METRICS, &["metrics-server*", "system:metrics-server*", "system:aggregated-metrics-reader", "rke2-metrics-*"]),
     (STORAGE, &["local-path-provisioner*", "local-path-config"]),
+    (KUBE_VIP, &["kube-vip*", "kubevip", "system:kube-vip*"]),
+    (METALLB, &["metallb-*"]),
     (LOAD_BALANCER, &["svclb"]),
     (NETWORK, &["kube-proxy", "flannel", "kube-flannel*", "kindnet", "kube-router", "weave-net", "aws-node"]),
     (NETWORK, &["calico-*", "canal", "canal-*", "rke2-canal*", "tigera-*", "cilium", "cilium-*", "hubble-*"]),
@@ -44,6 +48,7 @@ pub fn component(context: &ImportContext<'_>, key: &ObjectKey, object: &Value) -
         CRDS => by_group(text(object, "/spec/group")),
         _ => by_group(key.group_plural().0)
             .or_else(|| by_namespace(&key.namespace))
+            .or_else(|| by_namespace(text(object, "/webhooks/0/clientConfig/service/namespace")))
             .or_else(|| by_owner(object))
             .or_else(|| by_release(context, key, object))
             .or_else(|| by_name(key))
@@ -72,6 +77,7 @@ pub fn is_plugin_policy(key: &ObjectKey) -> bool {
 fn by_group(group: &str) -> Option<&'static str> {
     match group {
         "k3s.cattle.io" | "upgrade.cattle.io" => Some(CONTROL_PLANE),
+        "metallb.io" => Some(METALLB),
         "cilium.io" | "crd.projectcalico.org" | "projectcalico.org" | "operator.tigera.io" => Some(NETWORK),
         _ => None,
     }
@@ -80,6 +86,7 @@ fn by_group(group: &str) -> Option<&'static str> {
 fn by_namespace(namespace: &str) -> Option<&'static str> {
     match namespace {
         "kube-flannel" | "calico-system" | "calico-apiserver" | "tigera-operator" | "cilium-secrets" => Some(NETWORK),
+        "metallb-system" => Some(METALLB),
         "local-path-storage" => Some(STORAGE),
         "kube-node-lease" | "system-upgrade" => Some(CONTROL_PLANE),
         _ => None,
@@ -120,6 +127,8 @@ fn by_release(context: &ImportContext<'_>, key: &ObjectKey, object: &Value) -> O
         }
         (SYSTEM_NAMESPACE, "coredns" | "rke2-coredns") => Some(DNS),
         (_, "metrics-server" | "rke2-metrics-server") => Some(METRICS),
+        (_, "metallb") => Some(METALLB),
+        (_, "kube-vip" | "kube-vip-cloud-provider") => Some(KUBE_VIP),
         (_, "cilium" | "rke2-cilium" | "rke2-canal") => Some(NETWORK),
         _ => by_namespace(namespace),
     }

@@ -6,10 +6,12 @@
 //! - `helm`, `dns`, `traefik`, `volumes`: translate the features of k3s. `registries` translates its `registries.yaml`.
 //! - `existing`: handles the names that the target already has, and repairs owner references.
 //! - `workloads`, `placement`, `policies`, `services`: adapt objects to the target's nodes and networks.
+//! - `addons`: replaces MetalLB, and keeps GitOps controllers from reverting the plan.
 //! - `admission`, `webhooks`: apply defaults and validation, and check that extensions can start.
 //!
 //! `stop` plans how the source's workloads stop, and how they start again.
 
+mod addons;
 mod admission;
 mod distribution;
 pub mod dns;

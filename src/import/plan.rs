@@ -6,7 +6,7 @@ use crate::fields::uid;
 use crate::objects::{ClusterObjects, ImportContext, object_key, of_resource};
 use crate::report::ImportReport;
 use crate::volumes::{self, VolumeImport};
-use crate::{admission, distribution, dns, existing, helm, networks, placement, policies, select, services};
+use crate::{addons, admission, distribution, dns, existing, helm, networks, placement, policies, select, services};
 use crate::{traefik, webhooks, workloads};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -20,6 +20,7 @@ pub struct ImportPlan {
     pub deferred_webhooks: ClusterObjects,
     pub volumes: Vec<VolumeImport>,
     /// The keys of the source objects that move, including their pods and objects that an earlier run imported.
+    /// MetalLB's speakers count too, because their addresses move.
     pub selected: BTreeSet<ObjectKey>,
     pub report: ImportReport,
 }
@@ -27,7 +28,7 @@ pub struct ImportPlan {
 /// Decides what to import, and in which form.
 pub fn plan(context: &ImportContext<'_>) -> ImportPlan {
     let mut report = ImportReport::default();
-    let (mut objects, selected) = select::select(context, &mut report);
+    let (mut objects, mut selected) = select::select(context, &mut report);
 
     // Translators see the objects of earlier runs too, so that a repeated import generates the same objects.
     helm::translate(context, &mut objects, &mut report);
@@ -40,15 +41,19 @@ pub fn plan(context: &ImportContext<'_>) -> ImportPlan {
     report.left_out.retain(|entry| !objects.contains_key(&entry.key));
     existing::reconcile(context, &mut objects, &mut report);
 
+    let speakers = addons::replace_metallb(context, &mut objects, &mut report);
     workloads::reset(&mut objects, &mut report);
     placement::adapt(context, &mut objects, &mut report);
     policies::adapt(context, &mut objects, &mut report);
     services::allocate(context, &mut objects, &mut report);
+    addons::suspend_gitops(context, &selected, &mut objects, &mut report);
+    addons::check_images(&objects, &mut report);
     existing::identify(context, &mut objects);
     admission::admit(context, &mut objects, &mut report);
     let mut deferred_webhooks = webhooks::defer(context, &selected, &mut objects, &mut report);
     existing::repair_owners(context, &selected, &mut objects, &mut deferred_webhooks, &mut report);
 
+    selected.extend(speakers);
     add_notes(context, &objects, &mut report);
     for key in objects.keys().chain(deferred_webhooks.keys()).filter(|key| !is_allocation(key)) {
         *report.imported.entry(key.resource.to_string()).or_default() += 1;

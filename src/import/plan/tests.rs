@@ -331,3 +331,37 @@ fn a_namespace_brings_only_the_cluster_objects_that_it_needs() {
     let expected: Vec<_> = clusters.source.keys().filter(|key| key.name.starts_with("shop")).collect();
     assert_eq!(clusters.plan().objects.keys().collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn metallb_is_replaced_and_flux_does_not_install_it_again() {
+    const POOL: &str = "ipaddresspools.metallb.io/metallb-system/lan";
+    const SPEAKER: &str = "daemonsets.apps/metallb-system/speaker";
+    const RELEASES: &str = "helmreleases.helm.toolkit.fluxcd.io";
+    let mut clusters = Clusters::new();
+    let definition = json!({ "spec": { "group": "helm.toolkit.fluxcd.io", "versions": [{ "name": "v2" }] } });
+    clusters.add_to_target(&format!("customresourcedefinitions.apiextensions.k8s.io/{RELEASES}"), definition);
+    for (name, release) in [(SPEAKER, "metallb"), (WEB, "web")] {
+        let mut object = workload();
+        object["metadata"]["labels"] =
+            json!({ "helm.toolkit.fluxcd.io/namespace": "shop", "helm.toolkit.fluxcd.io/name": release });
+        clusters.add(name, object);
+        clusters.add(&format!("{RELEASES}/shop/{release}"), json!({ "apiVersion": "helm.toolkit.fluxcd.io/v2" }));
+    }
+    let mut balanced = service("10.43.0.7", 30080);
+    balanced["spec"]["type"] = "LoadBalancer".into();
+    balanced["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": "192.0.2.70" }] } });
+    clusters.add("services/shop/web", balanced);
+    clusters.add(POOL, json!({ "spec": { "addresses": ["192.0.2.64/27"] } }));
+    assert_eq!(names(&clusters.plan().report.decisions), [POOL]);
+
+    let settings = json!({ "data": { "network.load_balancer_pools": "192.0.2.64/27" } });
+    clusters.add_to_target("configmaps/kube-system/shoal-settings", settings);
+    let plan = clusters.import();
+    assert_eq!(
+        written(&plan, "services/shop/web")["metadata"]["annotations"]["metallb.io/loadBalancerIPs"],
+        "192.0.2.70"
+    );
+    assert!(written(&plan, SPEAKER).is_null() && plan.selected.contains(&parse_key(SPEAKER).unwrap()));
+    assert_eq!(written(&plan, &format!("{RELEASES}/shop/metallb"))["spec"]["suspend"], true);
+    assert!(written(&plan, &format!("{RELEASES}/shop/web"))["spec"].is_null());
+}
