@@ -10,9 +10,11 @@
 //! - `admission`, `webhooks`: apply defaults and validation, and check that extensions can start.
 //!
 //! `stop` plans how the source's workloads stop, and how they start again.
+//! `cutover` warns of conflicts between the two clusters.
 
 mod addons;
 mod admission;
+pub mod cutover;
 mod distribution;
 pub mod dns;
 mod existing;
