@@ -1,7 +1,7 @@
 //! `shoal import`: moves the objects and volume data of another Kubernetes cluster into this one.
 //!
 //! The crate `shoal-import` decides, and these modules act:
-//! - `driver` runs the steps in order, and handles their failure. `prepared` is the plan that it follows.
+//! - `driver` runs the steps in order, and handles failures and `interrupts`. `prepared` is the plan that it follows.
 //! - `source` and `registries` read the old cluster, and `stop` stops and restarts its workloads.
 //! - `volumes` and `transfer` copy the data.
 //! - `target` reads and writes this cluster, and `webhooks` adds the webhooks last.
@@ -23,6 +23,7 @@ macro_rules! eprintln {
 }
 
 mod driver;
+mod interrupts;
 mod prepared;
 mod print;
 mod registries;

@@ -37,7 +37,7 @@ webhooks:
   - name: pods.example.com
     admissionReviewVersions: [v1]
     sideEffects: None
-    clientConfig: { service: { namespace: default, name: web, port: 80 } }
+    clientConfig: { service: { namespace: default, name: hook, port: 80 } }
     rules: [{ apiGroups: [''], apiVersions: [v1], operations: [CREATE], resources: [pods] }]
 ";
 
@@ -179,6 +179,9 @@ fn missing_permissions_are_named(segment: &Segment, clusters: &Clusters) {
 
 fn interrupted_import_is_continued_without_a_reader(clusters: &Clusters, skip: &str) {
     let Clusters { old, new, from } = clusters;
+    old.kubectl(&["create", "deployment", "hook", "--image=shoal.local/toolbox:latest"]);
+    old.kubectl(&["expose", "deployment", "hook", "--port=80"]);
+    old.rolled_out("hook");
     old.apply(WEBHOOK);
     let uid = old.field("namespace/kube-system", ".metadata.uid");
     clusters.begin(&format!("/imports/cluster{}", uid.replace('-', ""))).unwrap();
@@ -193,7 +196,8 @@ fn interrupted_import_is_continued_without_a_reader(clusters: &Clusters, skip: &
     );
     assert!(new.shoal(&["restore", "--abandon"]).contains("no restore is in progress"));
     clusters.assert_source("0", "true");
-    new.rolled_out("web");
+    new.rolled_out("hook");
+    assert_eq!(old.field("deployment/hook", ".spec.replicas"), "1", "the source still needs its webhook");
     let webhook = |cluster: &Machine| cluster.field("validatingwebhookconfiguration/pods", ".metadata.uid");
     assert_eq!(webhook(new), webhook(old));
     assert_eq!(new.field("validatingwebhookconfiguration/pods", ".webhooks[0].failurePolicy"), "Fail");

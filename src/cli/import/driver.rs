@@ -4,14 +4,11 @@
 //! because a workload must not run in both clusters, and the same command continues the import.
 
 use std::collections::BTreeSet;
-use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
 
-use futures::FutureExt as _;
-use futures::future::LocalBoxFuture;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout_at};
 
+use super::interrupts::Interrupts;
 use super::prepared::PreparedImport;
 use super::print::{self, ImportOutcome, ImportResult};
 use super::registries::RegistriesCopy;
@@ -22,6 +19,7 @@ use super::{stop, webhooks};
 use crate::arguments::import::ImportFlags;
 use crate::client::Session;
 use crate::failure::Failure;
+use shoal_import::cutover;
 use shoal_import::objects::{ClusterObjects, ImportContext, ImportOptions, key_text};
 use shoal_import::plan::plan;
 use shoal_import::report::ImportReport;
@@ -86,12 +84,6 @@ struct ExecutedStop {
     began: Instant,
 }
 
-/// The signals that cancel a step.
-struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
 impl<'a> ImportRun<'a> {
     /// Reads both clusters, plans, and runs all checks. It writes nothing.
     async fn prepare(
@@ -111,6 +103,7 @@ impl<'a> ImportRun<'a> {
         if is_resumed {
             preflight.note("an earlier run is unfinished; Shoal's controllers are paused until the import completes");
         }
+        cutover::report(&context, &plan.selected, &mut preflight);
         let registries = RegistriesCopy::prepare(&context, &mut preflight);
         let copy = VolumeCopy::prepare(
             session,
@@ -186,7 +179,7 @@ impl<'a> ImportRun<'a> {
         let written = match switched {
             Ok(Some(run)) => self.write_objects(run, &mut interrupts).await,
             Ok(None) => Ok(()),
-            Err(failure) => return Err(Box::pin(self.roll_back(&failure)).await),
+            Err(failure) => return Err(Box::pin(self.roll_back(&failure, &mut interrupts)).await),
         };
         self.pause_seconds = self.executed.as_ref().map(|executed| executed.began.elapsed().as_secs_f64());
         self.copy.clean_up().await;
@@ -214,6 +207,7 @@ impl<'a> ImportRun<'a> {
             earlier: self.source.stopped.clone(),
             began: Instant::now(),
         });
+        eprintln!("stopping the workloads on the source");
         stop::stop(self.session, &executed.plan).await?;
         let ((), has_source_changed) = tokio::try_join!(self.copy.finish(), self.source.refresh(self.session))?;
         stop::verify(self.session, &executed.plan).await?;
@@ -251,9 +245,9 @@ impl<'a> ImportRun<'a> {
             self.target.finish(run).await.map(|()| left_out)
         };
         let second_signal = async {
-            interrupts.next().await;
+            interrupts.wait().await;
             eprintln!("writing the remaining objects; interrupt again to leave the import incomplete");
-            interrupts.next().await
+            interrupts.wait().await
         };
         let written = tokio::select! {
             written = Box::pin(write) => written,
@@ -280,7 +274,7 @@ impl<'a> ImportRun<'a> {
             let wait = Box::pin(webhooks::wait_for_backends(self.target, &pending, since));
             let waited = tokio::select! {
                 waited = timeout_at(since + webhooks::BACKEND_TIMEOUT, wait) => waited,
-                failure = interrupts.next() => break failure,
+                failure = interrupts.wait() => break failure,
             };
             let Ok(due) = waited else { break Failure::new("its Service has no running pod") };
             match webhooks::create(self.target, &self.name, &due).await {
@@ -293,17 +287,20 @@ impl<'a> ImportRun<'a> {
     }
 
     /// Restarts the workloads that this run stopped. Returns `cause` with the state of both clusters.
-    async fn roll_back(&mut self, cause: &Failure) -> Failure {
+    async fn roll_back(&mut self, cause: &Failure, interrupts: &mut Interrupts) -> Failure {
         eprintln!("canceling the import");
-        // Copy pods can hold the volumes that the workloads need.
-        self.copy.clean_up().await;
+        let undo = async {
+            // Copy pods can hold the volumes that the workloads need.
+            self.copy.clean_up().await;
+            let Some(executed) = &self.executed else { return Ok(()) };
+            stop::undo(self.session, &executed.plan, &executed.earlier).await.map(drop)
+        };
+        let undone = interrupts.cancel(Box::pin(undo)).await;
         let reverse = print::reverse_command(self.flags);
-        let mut state = match &self.executed {
-            None => "No workload was stopped".to_owned(),
-            Some(executed) => match stop::undo(self.session, &executed.plan, &executed.earlier).await {
-                Ok(_) => "The workloads that it stopped on the source were started again".to_owned(),
-                Err(failure) => format!("The source is still stopped ({}); run `{reverse}`", failure.message()),
-            },
+        let mut state = match undone {
+            _ if self.executed.is_none() => "No workload was stopped".to_owned(),
+            Ok(()) => "The workloads that it stopped on the source were started again".to_owned(),
+            Err(failure) => format!("The source may still be stopped ({}); run `{reverse}`", failure.message()),
         };
         if !self.executed.as_ref().map_or(&self.source.stopped, |executed| &executed.earlier).is_empty() {
             state.push_str(&format!(". The workloads that an earlier run stopped stay stopped until `{reverse}`"));
@@ -330,32 +327,5 @@ impl<'a> ImportRun<'a> {
         self.executed
             .as_ref()
             .map_or(Ok(()), |executed| self.prepared.check_stopped(&executed.plan, &self.source.objects))
-    }
-}
-
-impl Interrupts {
-    fn listen() -> Result<Self, Failure> {
-        // The handler stays installed, so the import continues if an SSH connection is lost.
-        drop(signal(SignalKind::hangup())?);
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
-    }
-
-    /// Runs `step` until a signal arrives. A panic is a failure too, so that it does not leave the source stopped.
-    async fn cancel(&mut self, step: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Failure> {
-        tokio::select! {
-            biased;
-            failure = self.next() => Err(failure),
-            result = AssertUnwindSafe(step).catch_unwind() => {
-                result.unwrap_or_else(|_| Err(Failure::new("the import failed with an internal error")))
-            }
-        }
-    }
-
-    async fn next(&mut self) -> Failure {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-        Failure::new("the import was interrupted")
     }
 }
