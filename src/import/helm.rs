@@ -64,7 +64,7 @@ pub fn translate(context: &ImportContext<'_>, objects: &mut ClusterObjects, repo
     }
     for (key, _) in of_resource(context.source, CONFIGS) {
         if objects.remove(key).is_some() {
-            report.warning(key, "its values have no effect in Shoal because the chart's release is not imported");
+            report.warning(key, "left out with the chart's release; check whether Shoal needs any of its settings");
         }
     }
 }
