@@ -115,6 +115,9 @@ impl<'a> Upgrade<'a> {
         self.arguments.push(quote(chart.trim_start_matches('-')));
         if !chart.contains("://") {
             self.add_option("--repo", &repository);
+            if repository.is_empty() {
+                self.hints += " The HelmChart names no repository URL, so run `helm repo add` first.";
+            }
         }
         self.add_option("--version", text(spec, "/version"));
         if text(spec, "/version").is_empty() && (chart.starts_with("oci://") || !chart.contains("://")) {
