@@ -1,0 +1,1 @@
+"""A Kubernetes cluster with the layout of k3s, and Shoal nodes beside it, for the soak and the bench of `shoal import`."""
