@@ -42,7 +42,8 @@ const INTERNAL_SERVICES: [&str; 4] = ["api@internal", "dashboard@internal", "pin
 const OPTION_NOTES: [(&str, &str); 4] = [
     (
         ".http.middlewares",
-        "The middlewares of Traefik's entry points apply to the imported routes, but not to new Ingresses.",
+        "The middlewares of Traefik's entry points apply only to the imported routes. New Ingresses of its class are \
+         denied; those of the class shoal, or without a class, need their own access rules.",
     ),
     ("forwardedheaders.", "Traefik trusts forwarding headers. Set ingress.trusted_proxies to the same addresses."),
     ("proxyprotocol.", "Traefik accepts the PROXY protocol. Set ingress.proxy_protocol_from to the same addresses."),
@@ -220,7 +221,7 @@ impl Translation<'_> {
         for (key, message) in self.warnings {
             report.warning(&key, message);
         }
-        for (key, object) in &self.generated {
+        for (key, object) in self.generated.iter().filter(|(key, _)| !self.config.context.target.contains_key(*key)) {
             let origin = origin(object).unwrap_or_default();
             if text(object, "/kind") == "Secret" {
                 report.warning(
@@ -239,7 +240,7 @@ impl Translation<'_> {
             report.note(format!(
                 "Later edits of Traefik's objects are not translated: edit the generated Ingresses. The admission \
                  policy {} denies edits of their access rules, also by Helm. Deleting an original, or its CRD, \
-                 deletes its generated Ingresses.",
+                 deletes its generated Ingresses. Ignore the warnings about 503 on an original Ingress.",
                 guard::ACCESS_POLICY
             ));
         }

@@ -4,8 +4,9 @@
 //! the generated Ingresses would keep serving without it. Any other edit gets a warning.
 
 use serde_json::{Value, json};
+use shoal_kube::json::at;
 
-use super::config::{ANNOTATION_PREFIX, LEGACY_GROUP, TraefikConfig};
+use super::config::{ANNOTATION_PREFIX, LEGACY_GROUP, TraefikConfig, is_set};
 use super::output::{REPLACED, TRANSLATED_FROM};
 use crate::objects::{ClusterObjects, object_key};
 
@@ -22,6 +23,9 @@ const INGRESS_ROUTE_RULE: &str = "request.kind.kind != 'IngressRoute' || (oldObj
     && r.?priority.orValue(0) == o.?priority.orValue(0))) \
     && object.spec.routes.all(r, size(r.?middlewares.orValue([])) == 0 \
     || oldObject.spec.routes.exists(o, r.match == o.match && r.middlewares == o.?middlewares.orValue([]))))";
+const MATCHER_RULE: &str = "request.kind.kind != 'IngressRoute' || object.spec.routes.all(r, \
+    !r.match.matches('(?i)(clientip|header|method|query)[a-z]*[(]|!') \
+    || oldObject != null && oldObject.spec.routes.exists(o, r.match == o.match))";
 const MIDDLEWARE_RULE: &str = "request.kind.kind != 'Middleware' || oldObject == null || variables.unchanged \
     || object.spec.all(kind, kind in ['headers', 'redirectScheme', 'redirectRegex', 'stripPrefix', 'addPrefix'])";
 const TLS_OPTION_RULE: &str = "request.kind.kind != 'TLSOption' || variables.unchanged || !has(object.spec.clientAuth)";
@@ -47,13 +51,32 @@ pub(super) fn add_policies(config: &TraefikConfig<'_>, objects: &mut ClusterObje
         "Traefik does not run here, so this change of access rules would not be enforced. Change the Ingresses with the \
          annotation {TRANSLATED_FROM}, then allow such edits: kubectl delete validatingadmissionpolicybinding {ACCESS_POLICY}"
     );
-    let rules = [INGRESS_ROUTE_RULE, MIDDLEWARE_RULE, TLS_OPTION_RULE, ingress_rule.as_str()];
+    let class_rule = new_ingress_rule(config);
+    let mut rules = vec![INGRESS_ROUTE_RULE, MATCHER_RULE, MIDDLEWARE_RULE, TLS_OPTION_RULE, ingress_rule.as_str()];
+    rules.extend(class_rule.as_deref());
     add_policy(objects, ACCESS_POLICY, "Deny", policy_spec(config, &rules, &denial));
     let warning = format!("this edit is not translated; change the Ingresses with the annotation {TRANSLATED_FROM}");
     let rule = format!(
         "variables.unchanged || request.kind.kind == 'Ingress' && !object.metadata.?annotations[?'{REPLACED}'].hasValue()"
     );
     add_policy(objects, EDITS_POLICY, "Warn", policy_spec(config, &[rule.as_str()], &warning));
+}
+
+/// If Traefik protected all routes, a new Ingress of its class would lack that protection. ACME solvers need none.
+fn new_ingress_rule(config: &TraefikConfig<'_>) -> Option<String> {
+    let options = config.all("tlsoptions");
+    let is_mutual =
+        options.iter().any(|(key, object)| &*key.name == "default" && is_set(at(object, "/spec/clientAuth")));
+    let has_defaults = config.has_option(".http.middlewares") || config.has_option(".http.tls.options");
+    let classes: Value = config.classes.iter().copied().collect();
+    (is_mutual || has_defaults || config.fault.is_some()).then(|| {
+        format!(
+            "request.kind.kind != 'Ingress' || oldObject != null \
+             || object.metadata.?labels[?'acme.cert-manager.io/http01-solver'].hasValue() \
+             || !(object.spec.?ingressClassName.orValue(\
+             object.metadata.?annotations[?'kubernetes.io/ingress.class'].orValue('')) in {classes})"
+        )
+    })
 }
 
 fn policy_spec(config: &TraefikConfig<'_>, rules: &[&str], message: &str) -> Value {
