@@ -223,7 +223,7 @@ impl StopPlan {
                 report.decision(
                     key,
                     "may still write to its volumes, and cannot be stopped because its node is unreachable; \
-                     start the node, or delete the Node if the machine is off",
+                     start the node, or taint it node.kubernetes.io/out-of-service:NoExecute if the machine is off",
                 );
                 continue;
             }
@@ -264,7 +264,7 @@ fn report_side_effects(key: &ObjectKey, object: &Value, report: &mut ImportRepor
             key,
             format!(
                 "cannot be stopped and started again, because its restartPolicy is not Always; \
-                 wait until it finishes, delete it, or pass --skip {key}"
+                 wait until it finishes, or pass --skip {key}"
             ),
         );
     }
