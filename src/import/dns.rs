@@ -47,7 +47,7 @@ pub fn translate(context: &ImportContext<'_>, objects: &mut ClusterObjects, repo
         }
         let was_selected = objects.remove(&key).is_some();
         let before = merge.added;
-        for mut entry in read_entries(&key, source, report) {
+        for mut entry in read_entries(&key, source, report).into_iter().chain(added_node_hosts(context, source)) {
             let stale = retarget(context, objects, &mut entry);
             if let Some(problem) = merge.add(&entry).err().or(stale) {
                 report.warning(&key, format!("{problem}; {REMEDY}"));
@@ -138,6 +138,20 @@ fn read_entries(key: &ObjectKey, config_map: &Value, report: &mut ImportReport) 
             report.warning(key, format!("{problem}; if you need it, run a DNS server and add it as a stub domain"));
         }
         entries.extend(file.entries);
+    }
+    entries
+}
+
+/// The entries that a user added to `NodeHosts`. k3s keeps them beside those of its nodes.
+fn added_node_hosts(context: &ImportContext<'_>, config_map: &Value) -> Vec<Entry> {
+    let (config, _) = DnsConfig::parse([("hosts", text(config_map, "/data/NodeHosts"))]);
+    let mut entries = Vec::new();
+    for (name, addresses) in config.hosts.exact {
+        let node = object_key("nodes", "", &name);
+        let is_node = context.source.contains_key(&node) || context.target.contains_key(&node);
+        if !is_node && !has_node_address(context.source, &name) {
+            entries.extend(addresses.into_iter().map(|address| Entry::Host { name: name.clone(), address }));
+        }
     }
     entries
 }

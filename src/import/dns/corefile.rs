@@ -23,7 +23,7 @@ const BUILT_IN_PLUGINS: [&str; 13] = [
 ];
 /// Options of `forward` that do not change which server resolves a name.
 const FORWARD_TUNING: [&str; 6] = ["expire", "health_check", "max_concurrent", "max_fails", "policy", "prefer_udp"];
-/// The file in which k3s lists its nodes. Shoal serves the names of its own nodes.
+/// The file in which k3s lists its nodes. It is a key of the ConfigMap, and is read separately.
 const NODE_HOSTS: &str = "/etc/coredns/NodeHosts";
 
 /// One line of the ConfigMap `cluster-dns`. A name can start with `*.`.
@@ -52,8 +52,9 @@ struct Directive<'a> {
 impl Corefile {
     /// Reads server blocks or, if `is_override`, the directives of the default server. `None` if braces do not match.
     pub fn read(text: &str, is_override: bool) -> Option<Self> {
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         let mut file = Self::default();
-        for directive in parse(text)? {
+        for directive in parse(&text)? {
             if is_override || directive.block.is_empty() {
                 file.add(&directive, &[String::new()]);
             } else if let Some(zones) = directive.words.iter().copied().map(zone_of).collect::<Option<Vec<_>>>() {

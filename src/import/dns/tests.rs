@@ -47,6 +47,7 @@ fn coredns_server_blocks_apply_only_to_their_zones() {
         ("a.test:53 b.test {\n cache 30\n forward . 192.0.2.53\n}", "a.test 192.0.2.53:53; b.test 192.0.2.53:53"),
         ("a.test {\n hosts {\n 192.0.2.1 x.a.test x.b.test\n fallthrough\n }\n}", "192.0.2.1 x.a.test"),
         ("a.test {\n rewrite name regex .* b.test\n forward . 127.0.0.1\n}", "a.test b.test; *.a.test b.test"),
+        ("\u{feff}a.test {\r\n log\r forward . 192.0.2.53\r}", "a.test 192.0.2.53:53"),
         ("a.test { forward . /etc/resolv.conf }", ""),
     ] {
         assert_eq!(import("a.server", content, None), (expected.to_owned(), String::new()), "{content}");
@@ -84,4 +85,10 @@ fn dns_entries_of_the_target_are_kept() {
         let (lines, warnings) = import("a.override", content, Some(json!({ "hosts": "192.0.2.1 a.test # NAS" })));
         assert_eq!((lines.as_str(), warnings.contains("another entry")), (expected, is_conflict), "{content}");
     }
+}
+
+#[test]
+fn node_hosts_keep_only_the_names_that_a_user_added() {
+    let content = "192.0.2.99 old\n192.0.2.98 new\n192.0.2.7 nas.test\n";
+    assert_eq!(import("NodeHosts", content, None), ("192.0.2.7 nas.test".to_owned(), String::new()));
 }
