@@ -36,6 +36,9 @@ def send(connection: http.client.HTTPConnection, host: str, path: str, password:
     connection.request("GET", path, headers=headers)
     response = connection.getresponse()
     body = response.read()
+    if response.status == 404:
+        # No route matches, so the headers are those of the proxy's own error page.
+        return {"status": 404}
     result: Response = {name: response.getheader(name) for name in RESPONSE_HEADERS.split()}
     # Two differences are accepted: Shoal does not decode an encoded letter, and redirects to HTTPS with 308.
     location = response.getheader("location", "").replace("%61", "a")

@@ -144,6 +144,9 @@ impl Evaluation<'_> {
         if let Some(ranges) = &self.ranges {
             options.insert("allowlist-source-range", ranges.iter().map(Cidr::to_string).collect::<Vec<_>>().join(","));
         }
+        if let Some(host) = self.headers.request.remove("host").filter(|host| !host.is_empty()) {
+            options.insert("upstream-vhost", host);
+        }
         if self.headers != HeaderSettings::default() {
             options.insert("configuration-snippet", self.headers.snippet());
         }
