@@ -206,7 +206,9 @@ impl Translation<'_> {
                 continue;
             }
             let message = match origin(ingress) {
-                Some(_) => "is from an earlier import and may hide the current routes; delete it after this import",
+                Some(_) => {
+                    "is from an earlier import and may hide the current routes; compare it with the new Ingresses"
+                }
                 None => "already uses a host of Traefik's routes, and may take precedence over them",
             };
             self.warn(key, message);
