@@ -131,6 +131,8 @@ pub fn is_import_artifact(key: &ObjectKey, object: &Value) -> bool {
 }
 
 pub(super) fn is_rolling_out(key: &ObjectKey, object: &Value) -> bool {
-    (key.is(id::DEPLOYMENTS) || key.is(id::STATEFUL_SETS))
+    // A StatefulSet counts a terminating pod as a replica, but not as updated.
+    let has_two_revisions = text(object, "/status/currentRevision") != text(object, "/status/updateRevision");
+    (key.is(id::DEPLOYMENTS) || (key.is(id::STATEFUL_SETS) && has_two_revisions))
         && number(object, "/status/updatedReplicas") < number(object, "/status/replicas")
 }

@@ -266,3 +266,12 @@ fn unreachable_node_blocks_only_for_pods_with_shareable_storage() {
         assert_eq!(planned.waits_for(StopPhase::Workloads, &key, &pod), expected, "{volume}");
     }
 }
+
+#[test]
+fn terminating_pod_of_a_stateful_set_is_no_rollout() {
+    for (revision, expected) in [("a", false), ("b", true)] {
+        let status = json!({ "replicas": 1, "currentRevision": "a", "updateRevision": revision });
+        let (key, set) = object("statefulsets.apps/shop/db", json!({ "status": status }));
+        assert_eq!(step::is_rolling_out(&key, &set), expected);
+    }
+}
