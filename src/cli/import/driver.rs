@@ -101,7 +101,7 @@ impl<'a> ImportRun<'a> {
         source.report(options, &mut plan.report);
         let mut preflight = ImportReport::default();
         if is_resumed {
-            preflight.note("an earlier run is unfinished; Shoal's controllers are paused until the import completes");
+            preflight.note("An earlier run is unfinished. Shoal's controllers are paused until the import completes.");
         }
         cutover::report(&context, &plan.selected, &mut preflight);
         let registries = RegistriesCopy::prepare(&context, &mut preflight);

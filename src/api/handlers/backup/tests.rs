@@ -13,7 +13,7 @@ use shoal_plan::cluster::restore::mark_key;
 use shoal_registry::Caller;
 use shoal_registry::backup::plan::{BATCH_WRITES, RestorePlan};
 use shoal_registry::backup::restore::{
-    IMPLICIT_MARK_TIMEOUT, abandon, apply, apply_unannounced, begin, begin_namespace, finish,
+    IMPLICIT_MARK_TIMEOUT, abandon, apply, apply_unannounced, begin, begin_import, begin_namespace, finish,
 };
 use shoal_registry::backup::{Batch, RestoreWrite};
 use shoal_registry::identity::Identity;
@@ -246,4 +246,19 @@ async fn a_restore_replaces_the_cluster_settings_but_does_not_delete_them() {
     assert_eq!(stored().await, "later");
     restore(&api, &with).await;
     assert_eq!(stored().await, "saved");
+}
+
+#[tokio::test]
+async fn import_neither_deletes_nor_displaces_an_object() {
+    let api = TestApi::start().await;
+    let registry = &api.service.registry;
+    let existing = api.ok("POST", CONFIG_MAPS, named("a")).await;
+    let mut other = existing.clone();
+    other["metadata"]["uid"] = "other".into();
+    let run = begin_import(registry, &admin(), "source").await.unwrap().id;
+    for (object, expected) in [(None, Some(403)), (Some(other), Some(409)), (Some(existing), None)] {
+        let key = ObjectKey::new(id::CONFIG_MAPS, "default", "a");
+        let batch = Batch(vec![RestoreWrite { key, value: object.map(|object| object.to_string().into()) }]);
+        assert_eq!(apply(registry, &admin(), run, &batch).await.err().map(|status| status.code), expected);
+    }
 }
