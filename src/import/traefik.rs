@@ -66,13 +66,16 @@ pub fn translate(context: &ImportContext<'_>, objects: &mut ClusterObjects, repo
     if routes.is_empty() && !config.is_installed() {
         return;
     }
-    let hosts = layout::group_by_host(&routes);
+    let mut hosts = layout::group_by_host(&routes);
     if keep::is_kept(&config, objects) {
         keep::prepare(&config, &hosts, objects, report);
         return;
     }
     take_over_classes(&config, objects, report);
     let replaced = layout::replaced_objects(&routes, &hosts);
+    // Routes of other namespaces matter only on the hosts that this import uses.
+    let is_in_scope = |key: &ObjectKey| objects.contains_key(key) || context.options.skip.contains(key);
+    hosts.retain(|_, routes| routes.iter().any(|route| is_in_scope(route.key)));
     let mut translation = Translation {
         config: &config,
         objects,
