@@ -1,7 +1,7 @@
 //! Simulated tunnels: a peer table, routes and stored keys in memory.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use crate::Error;
 use crate::network::wireguard::{DeviceStatus, Implementation, PrivateKey, StoredTunnel, Tunnels};
+use shoal_model::Timestamp;
 use shoal_node::net::wireguard::{DevicePeer, PeerChange, TunnelKey, TunnelProbe, TunnelRoute, TunnelStage};
 
 /// Maximum number of unread probe replies.
@@ -62,6 +63,16 @@ impl HollowTunnelState {
         self.delete_device();
         self.stage = TunnelStage::Off;
         self.routes.clear();
+    }
+
+    /// Records a packet from `source` in its peer's entry, as a real device does.
+    fn receive(&mut self, source: IpAddr) {
+        let Some(key) = self.peer_for(source) else { return };
+        let Some(peer) = self.peers.get_mut(&key) else { return };
+        // The engine configures no endpoint for a node on loopback.
+        peer.endpoint.get_or_insert(SocketAddr::from(([127, 0, 0, 1], 0)));
+        peer.last_handshake = Some(Timestamp(1));
+        peer.received_bytes += 1;
     }
 
     fn apply(&mut self, change: &PeerChange) {
@@ -127,7 +138,10 @@ impl Tunnels for HollowTunnels {
 
     async fn send_probes(&self, probes: &[TunnelProbe]) {
         let mut replies = self.replies.lock();
-        replies.extend(probes.iter().filter(|probe| (self.is_answered)(probe)).map(|probe| probe.target));
+        for probe in probes.iter().filter(|probe| (self.is_answered)(probe)) {
+            self.state.lock().receive(probe.target);
+            replies.push_back(probe.target);
+        }
         replies.truncate(MAX_REPLIES);
         self.replied.notify_one();
     }
