@@ -108,7 +108,9 @@ impl VolumePreflight<'_> {
                 Ok(action) => {
                     let overwrite = action == CopyAction::Overwrite;
                     if overwrite {
-                        self.report.warning(&key, "its data in Shoal is replaced and goes to the trash");
+                        let advice = "workloads that you stopped in Shoal stay stopped";
+                        self.report
+                            .warning(&key, format!("its data in Shoal is replaced and goes to the trash; {advice}"));
                     } else if action == CopyAction::Refresh {
                         self.report.note(format!("volume {} replaces the unused copy of an earlier run", volume.name));
                     }
