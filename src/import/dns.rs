@@ -6,7 +6,7 @@ mod corefile;
 #[cfg(test)]
 mod tests;
 
-use self::corefile::{Corefile, Entry};
+use self::corefile::{Corefile, DnsEntry};
 use crate::objects::{ClusterObjects, ImportContext, object_key, of_resource};
 use crate::report::ImportReport;
 use serde_json::{Value, json};
@@ -78,20 +78,20 @@ impl Merge {
     }
 
     /// Appends an entry unless it is present. Fails if it is invalid, or if its name has another entry.
-    fn add(&mut self, entry: &Entry) -> Result<(), String> {
+    fn add(&mut self, entry: &DnsEntry) -> Result<(), String> {
         let DnsConfig { hosts, rewrites, stub_domains, .. } = &self.existing;
         // `matches_existing` is `None` if the name has no entry yet.
         let (key, line, matches_existing) = match entry {
-            Entry::Host { name, address } => {
+            DnsEntry::Host { name, address } => {
                 let same = find(hosts, name).map(|addresses| addresses.contains(address));
                 ("hosts", format!("{address} {name}"), same.or(find(rewrites, name).map(|_| false)))
             }
-            Entry::Rewrite { name, target } => {
+            DnsEntry::Rewrite { name, target } => {
                 let same = find(rewrites, name).map(|other| other == target);
                 ("rewrites", format!("{name} {target}"), same.or(find(hosts, name).map(|_| false)))
             }
-            Entry::Stub { servers, .. } if servers.is_empty() => return Ok(()),
-            Entry::Stub { domain, servers } => {
+            DnsEntry::Stub { servers, .. } if servers.is_empty() => return Ok(()),
+            DnsEntry::Stub { domain, servers } => {
                 let same = stub_domains.get(domain.trim_end_matches('.')).map(|others| others == servers);
                 let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
                 ("stubDomains", format!("{domain} {}", servers.join(" ")), same)
@@ -121,7 +121,7 @@ impl Merge {
 }
 
 /// Reads the files that CoreDNS loads, and warns about the directives that have no equivalent.
-fn read_entries(key: &ObjectKey, config_map: &Value, report: &mut ImportReport) -> Vec<Entry> {
+fn read_entries(key: &ObjectKey, config_map: &Value, report: &mut ImportReport) -> Vec<DnsEntry> {
     let mut entries = Vec::new();
     for (name, content) in at(config_map, "/data").as_object().into_iter().flatten() {
         let is_override = match (&*key.name, name.rsplit('.').next()) {
@@ -143,32 +143,32 @@ fn read_entries(key: &ObjectKey, config_map: &Value, report: &mut ImportReport) 
 }
 
 /// The entries that a user added to `NodeHosts`. k3s keeps them beside those of its nodes.
-fn added_node_hosts(context: &ImportContext<'_>, config_map: &Value) -> Vec<Entry> {
+fn added_node_hosts(context: &ImportContext<'_>, config_map: &Value) -> Vec<DnsEntry> {
     let (config, _) = DnsConfig::parse([("hosts", text(config_map, "/data/NodeHosts"))]);
     let mut entries = Vec::new();
     for (name, addresses) in config.hosts.exact {
         let node = object_key("nodes", "", &name);
         let is_node = context.source.contains_key(&node) || context.target.contains_key(&node);
         if !is_node && !has_node_address(context.source, &name) {
-            entries.extend(addresses.into_iter().map(|address| Entry::Host { name: name.clone(), address }));
+            entries.extend(addresses.into_iter().map(|address| DnsEntry::Host { name: name.clone(), address }));
         }
     }
     entries
 }
 
 /// Points an entry at the new cluster. Returns a problem if it still refers to a part of the source that is not imported.
-fn retarget(context: &ImportContext<'_>, objects: &ClusterObjects, entry: &mut Entry) -> Option<String> {
+fn retarget(context: &ImportContext<'_>, objects: &ClusterObjects, entry: &mut DnsEntry) -> Option<String> {
     let traefik = object_key("services", NAMESPACE, "traefik");
     let is_traefik_replaced = !objects.contains_key(&traefik) && !context.target.contains_key(&traefik);
     let cluster_ip = |key: &ObjectKey| context.source.get(key).map_or("", |service| text(service, "/spec/clusterIP"));
     match entry {
-        Entry::Host { name, address } => {
+        DnsEntry::Host { name, address } => {
             let address = address.to_string();
             let is_old_node = has_node_address(context.source, &address) && !has_node_address(context.target, &address);
             let is_stale = is_old_node || (is_traefik_replaced && cluster_ip(&traefik) == address);
             is_stale.then(|| format!("{name} resolves to {address}, which belongs to the old cluster"))
         }
-        Entry::Rewrite { name, target } => {
+        DnsEntry::Rewrite { name, target } => {
             if let Some(mapped) = context.options.node_map.get(target.as_str()) {
                 target.clone_from(mapped);
                 return None;
@@ -184,7 +184,7 @@ fn retarget(context: &ImportContext<'_>, objects: &ClusterObjects, entry: &mut E
             }
             is_stale.then(|| format!("{name} is rewritten to {target}, which must become the name of a Shoal node"))
         }
-        Entry::Stub { servers, .. } => {
+        DnsEntry::Stub { servers, .. } => {
             // A server block forwards to CoreDNS itself to resolve a rewritten name, which Shoal does without an entry.
             let own = cluster_ip(&object_key("services", NAMESPACE, "kube-dns"));
             servers.retain(|server| !server.ip().is_loopback() && own.parse::<IpAddr>().ok() != Some(server.ip()));

@@ -27,7 +27,7 @@ const FORWARD_TUNING: [&str; 6] = ["expire", "health_check", "max_concurrent", "
 const NODE_HOSTS: &str = "/etc/coredns/NodeHosts";
 
 /// One line of the ConfigMap `cluster-dns`. A name can start with `*.`.
-pub(super) enum Entry {
+pub(super) enum DnsEntry {
     Host { name: String, address: IpAddr },
     Rewrite { name: String, target: String },
     Stub { domain: String, servers: Vec<SocketAddr> },
@@ -36,7 +36,7 @@ pub(super) enum Entry {
 /// The result for one file.
 #[derive(Default)]
 pub(super) struct Corefile {
-    pub entries: Vec<Entry>,
+    pub entries: Vec<DnsEntry>,
     /// The line and plugin name of each directive without an equivalent. Arguments can be credentials, and are omitted.
     pub unsupported: Vec<(usize, String)>,
 }
@@ -130,7 +130,7 @@ fn split_words(line: &str) -> Vec<&str> {
     words
 }
 
-fn hosts(block: &[Directive<'_>], zones: &[String]) -> Option<Vec<Entry>> {
+fn hosts(block: &[Directive<'_>], zones: &[String]) -> Option<Vec<DnsEntry>> {
     let mut entries = Vec::new();
     for line in block {
         let (first, names) = line.words.split_first()?;
@@ -139,13 +139,13 @@ fn hosts(block: &[Directive<'_>], zones: &[String]) -> Option<Vec<Entry>> {
             // The plugin has no wildcards, so such a name never matched.
             let names =
                 names.iter().filter(|name| !name.contains('*')).flat_map(|name| restrict(&normalize(name), zones));
-            entries.extend(names.map(|name| Entry::Host { name, address }));
+            entries.extend(names.map(|name| DnsEntry::Host { name, address }));
         }
     }
     Some(entries)
 }
 
-fn rewrite(arguments: &[&str], block: &[Directive<'_>], zones: &[String]) -> Option<Vec<Entry>> {
+fn rewrite(arguments: &[&str], block: &[Directive<'_>], zones: &[String]) -> Option<Vec<DnsEntry>> {
     let mut words = arguments.to_vec();
     for line in block {
         words.extend_from_slice(&line.words);
@@ -182,13 +182,13 @@ fn rewrite(arguments: &[&str], block: &[Directive<'_>], zones: &[String]) -> Opt
             if name != pattern && target.starts_with('*') {
                 return None;
             }
-            entries.push(Entry::Rewrite { name, target: target.clone() });
+            entries.push(DnsEntry::Rewrite { name, target: target.clone() });
         }
     }
     Some(entries)
 }
 
-fn template(own_zones: &[&str], block: &[Directive<'_>], zones: &[String]) -> Option<Vec<Entry>> {
+fn template(own_zones: &[&str], block: &[Directive<'_>], zones: &[String]) -> Option<Vec<DnsEntry>> {
     let mut names: Vec<String> = Vec::new();
     let mut answers: Vec<&str> = Vec::new();
     for line in block {
@@ -211,8 +211,8 @@ fn template(own_zones: &[&str], block: &[Directive<'_>], zones: &[String]) -> Op
         for answer in &answers {
             let name = name.clone();
             entries.push(match answer.split_whitespace().collect::<Vec<_>>().as_slice() {
-                [.., "A" | "AAAA", address] => Entry::Host { name, address: address.parse().ok()? },
-                [.., "CNAME", target] => Entry::Rewrite { name, target: normalize(target) },
+                [.., "A" | "AAAA", address] => DnsEntry::Host { name, address: address.parse().ok()? },
+                [.., "CNAME", target] => DnsEntry::Rewrite { name, target: normalize(target) },
                 _ => return None,
             });
         }
@@ -220,7 +220,7 @@ fn template(own_zones: &[&str], block: &[Directive<'_>], zones: &[String]) -> Op
     (!answers.is_empty()).then_some(entries)
 }
 
-fn forward(from: &str, servers: &[&str], block: &[Directive<'_>], zones: &[String]) -> Option<Vec<Entry>> {
+fn forward(from: &str, servers: &[&str], block: &[Directive<'_>], zones: &[String]) -> Option<Vec<DnsEntry>> {
     if matches!(servers, ["/etc/resolv.conf"]) {
         return Some(Vec::new());
     }
@@ -231,7 +231,7 @@ fn forward(from: &str, servers: &[&str], block: &[Directive<'_>], zones: &[Strin
     let patterns = restrict(&format!("*.{}", normalize(from)), zones);
     let domains = patterns.iter().filter_map(|pattern| pattern.strip_prefix("*."));
     let domains = domains.map(|domain| if domain.is_empty() { "." } else { domain });
-    Some(domains.map(|domain| Entry::Stub { domain: domain.to_owned(), servers: servers.clone() }).collect())
+    Some(domains.map(|domain| DnsEntry::Stub { domain: domain.to_owned(), servers: servers.clone() }).collect())
 }
 
 /// The names that a regular expression stands for, if it is one name or all names below a domain.
