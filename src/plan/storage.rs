@@ -11,6 +11,7 @@ pub mod disk_size;
 pub mod expansion;
 pub mod local;
 pub mod moves;
+mod names;
 pub mod nfs;
 pub mod node_volume;
 pub mod volume_snapshot;
@@ -29,22 +30,10 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Quantity, SharedSort as _};
 
-/// Keeps a claim while a pod uses it.
-pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
-/// Keeps a volume while a claim has it.
-pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
-/// Marks the class of claims that name none.
-pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
-/// Names the class in older manifests, and goes before `storageClassName`.
-pub const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
-/// On a claim: the node that the scheduler wants its volume on.
-pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// On a volume: its `claimRef` is not a user's.
-pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// On a volume: who made it, and deletes it.
-pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// The provisioner of classes whose volumes are all made by hand.
-pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+pub use names::{
+    BETA_CLASS, BOUND_BY_CONTROLLER, CLAIM_PROTECTION, DEFAULT_CLASS, NO_PROVISIONER, PROVISIONED_BY, SELECTED_NODE,
+    VOLUME_PROTECTION,
+};
 
 /// An object with what is read of it once a version.
 pub struct Read<'s, T> {

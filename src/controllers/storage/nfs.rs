@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::StorageClass;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use shoal_kube::json::{at, text};
 use shoal_kube::object::{DecodeError, Object};
@@ -13,15 +13,17 @@ use shoal_model::Timestamp;
 use shoal_plan::readiness::is_node_ready;
 use shoal_plan::snapshot::NfsProvisioning;
 use shoal_plan::storage::local::VolumeTask;
-use shoal_plan::storage::{ClaimRef, VolumeRef, nfs};
+use shoal_plan::storage::{ClaimRef, PROVISIONED_BY, VolumeRef, nfs};
 use shoal_plan::{Command, Plan, Snapshot, select, write};
 
 /// How long a node has a task before the next one gets it. A node may lack `mount.nfs` or access to the export.
 const TURN: Duration = Duration::from_mins(1);
+/// Leaves room for the volume's name and for `archived-` in a file name of 255 bytes.
+const MAX_PREFIX_BYTES: usize = 180;
 
 pub(super) fn provision(claim: &ClaimRef<'_>, class: &StorageClass, snapshot: &Snapshot) -> Command {
     let volume = match snapshot.input::<NfsProvisioning>() {
-        Some(_) => nfs::volume(claim, class),
+        Some(_) => new_volume(claim, class),
         None => Err("the cluster's upgrade has not been finalized".to_owned()),
     };
     match volume {
@@ -68,4 +70,52 @@ pub(super) fn expand(claim: &ClaimRef<'_>, volume: &VolumeRef<'_>) -> Result<Vec
     } else {
         vec![write::status_fields(claim.object, json!({ "capacity": capacity }))]
     })
+}
+
+/// A new volume for a claim, or why there can be none.
+fn new_volume(claim: &ClaimRef<'_>, class: &StorageClass) -> Result<Value, String> {
+    let (server, export, archives) = parameters(class)?;
+    let unsupported = [
+        (claim.is_block(), "volumeMode: Block"),
+        (claim.spec.selector.is_some(), "a selector"),
+        (claim.spec.data_source.is_some() || claim.spec.data_source_ref.is_some(), "a data source"),
+        (claim.spec.volume_attributes_class_name.is_some(), "a VolumeAttributesClass"),
+        (class.allowed_topologies.iter().flatten().next().is_some(), "allowedTopologies"),
+    ];
+    if let Some((_, what)) = unsupported.into_iter().find(|(is_used, _)| *is_used) {
+        return Err(format!("{what} is not supported"));
+    }
+    let name = format!("pvc-{}", claim.object.uid());
+    let prefix = format!("{}-{}", claim.object.key.namespace, claim.object.key.name);
+    let path = format!("{}/{prefix:.MAX_PREFIX_BYTES$}-{name}", export.trim_end_matches('/'));
+    let size = claim.spec.resources.as_ref().and_then(|all| all.requests.as_ref()?.get("storage"));
+    Ok(json!({
+        "apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": { "name": name, "annotations": { PROVISIONED_BY: nfs::PROVISIONER, nfs::ARCHIVE_ON_DELETE: archives } },
+        "spec": {
+            "capacity": { "storage": size }, "accessModes": claim.modes(), "claimRef": claim.reference(),
+            "storageClassName": claim.class_name(), "persistentVolumeReclaimPolicy": class.reclaim_policy,
+            "nfs": { "server": server, "path": path }, "mountOptions": class.mount_options,
+        },
+    }))
+}
+
+/// The values of `server`, `path` and `archiveOnDelete`.
+fn parameters(class: &StorageClass) -> Result<(&str, &str, &str), String> {
+    let (mut server, mut path, mut archives) = ("", "", "true");
+    for (name, value) in class.parameters.iter().flatten() {
+        match (name.as_str(), value.as_str()) {
+            ("server", value) => server = value,
+            ("path", value) => path = value,
+            ("archiveOnDelete", value @ ("true" | "false")) => archives = value,
+            _ => {
+                let known = "server, path and archiveOnDelete (true or false)";
+                return Err(format!("parameter {name}: {value:?} is not supported; the parameters are {known}"));
+            }
+        }
+    }
+    if server.is_empty() || !path.starts_with('/') {
+        return Err("the StorageClass needs the parameters server and path, and the path must be absolute".to_owned());
+    }
+    Ok((server, path, archives))
 }
