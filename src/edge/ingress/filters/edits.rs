@@ -41,7 +41,9 @@ pub(super) fn apply(edits: &[HeaderEdit], exchange: &Exchange, status: Option<St
         let value = value.ok().filter(|value| !value.is_empty());
         if name == HOST {
             // A request has exactly one valid host.
-            headers.extend(value.filter(|host| headers::host_name(host).is_some()).map(|host| (HOST, host)));
+            if let Some(host) = value.filter(|host| headers::host_name(host).is_some()) {
+                headers.insert(HOST, host);
+            }
             continue;
         }
         if edit.mode != EditMode::Append {

@@ -70,6 +70,13 @@ async fn snippet_sets_request_headers_from_variables() {
 }
 
 #[tokio::test]
+async fn snippet_replaces_the_host() {
+    let site = serve(&[("configuration-snippet", "proxy_set_header Host b.test;")], echo().await);
+    let response = site.send("GET /", &[]).await;
+    assert_eq!(summary(&response, &["seen-host"]), "200 b.test");
+}
+
+#[tokio::test]
 async fn snippet_sets_response_headers_by_status_and_type() {
     let location = r#"add_header A $upstream_http_a-1; proxy_hide_header A; add_header B "x;
         y" always; more_set_headers -s '404 500' 'C: $status'; more_clear_headers -t text/html D*;"#;
