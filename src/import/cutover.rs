@@ -38,7 +38,9 @@ pub fn report(context: &ImportContext<'_>, selected: &BTreeSet<ObjectKey>, repor
 /// Compares an object with the copy that an earlier import made. A repeat does not change that copy.
 fn divergence(original: &Value, copy: &Value) -> Option<&'static str> {
     let differs = |pointer: &&str| at(original, pointer) != at(copy, pointer);
-    if differs(&"/metadata/uid") || text(original, "/type") == "kubernetes.io/service-account-token" {
+    // Shoal issues its own tokens, and Helm rewrites a release when it is superseded.
+    let is_rewritten = matches!(text(original, "/type"), "kubernetes.io/service-account-token" | "helm.sh/release.v1");
+    if differs(&"/metadata/uid") || is_rewritten {
         return None;
     }
     if is_stopped(copy) && !is_stopped(original) {
