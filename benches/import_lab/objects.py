@@ -57,9 +57,9 @@ def claim(name: str) -> Json:
     return resource("v1", "PersistentVolumeClaim", name, spec=spec)
 
 
-def volume_workload(namespace: str) -> list[Json]:
+def volume_workload(namespace: str, **container_fields: object) -> list[Json]:
     """A namespace with the Deployment `files`, which mounts the claim `files` at /data."""
-    container = {"volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+    container = {"volumeMounts": [{"name": "data", "mountPath": "/data"}], **container_fields}
     pod = pod_spec(container, volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "files"}}])
     return [
         resource("v1", "Namespace", namespace),

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import re
 import shutil
+import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -44,6 +45,8 @@ class Target(Client):
         run(*enter, "hostname", self.name)
         for private in PRIVATE_DIRECTORIES + kubelet.FIXED_DIRECTORIES:
             run(*enter, "mount", "-t", "tmpfs", "lab", private)
+        (self.directory / "boot_id").write_text(f"{uuid.uuid4()}\n")
+        run(*enter, "mount", "--bind", self.directory / "boot_id", "/proc/sys/kernel/random/boot_id")
         run(*enter, "mount", "--make-rshared", "/")
         return enter
 

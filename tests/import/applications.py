@@ -85,7 +85,8 @@ def install_operator(source: Source) -> None:
 
 def install_files(source: Source) -> None:
     """An idle volume in the hostPath form of older k3s versions."""
-    source.create(*volume_workload("files"))
+    # The delay leaves time to inject a fault during the stop.
+    source.create(*volume_workload("files", lifecycle={"preStop": {"sleep": {"seconds": 2}}}))
     path = source.provision("files", "files", "hostPath")
     (path / "large").write_bytes(random.Random(0).randbytes(48 << 20))
     (path / "empty directory").mkdir(0o750)

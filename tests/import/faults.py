@@ -49,6 +49,10 @@ def resize_volume_disk(target: Target, size: str) -> None:
     run(*target.machine, "mount", "-o", f"remount,size={size}", target.data / "volumes")
 
 
+def copy_pods(source: Source) -> list[Json]:
+    return source.get("pods", "-A", "-l", "shoal.dev/import-copy")["items"]
+
+
 def check_permissions(source: Source, target: Target) -> None:
     kubeconfig, user = source.directory / "jane.yaml", {"kind": "User", "name": "jane"}
     source.write_kubeconfig(kubeconfig, *issue_certificate(source.directory, "jane", "/CN=jane", "DNS:jane"))
@@ -74,11 +78,12 @@ def refusals(source: Source, binary: str) -> None:
         mount_volume_disk(target, "20G")
         target.start()
         before = [desired_state(cluster) | pod_uids(cluster) for cluster in (source, target)]
+        assert_mentions(shoal_import(target, *FILES, f"--kubeconfig={source.kubeconfig}", succeeds=False), "is not a Shoal cluster")
         check_permissions(source, target)
         check_objects(source, target)
         resize_volume_disk(target, "16M")
         assert_mentions(shoal_import(target, *FILES, succeeds=False), "space")
-        eventually("the removal of the copy pod", lambda: len(source.get("pods", "-n", "files")["items"]) == 1)
+        eventually("the removal of the copy pod", lambda: not copy_pods(source))
         for state, cluster in zip(before, (source, target), strict=True):
             assert_same(state, desired_state(cluster) | pod_uids(cluster))
 
@@ -121,7 +126,7 @@ def interruptions(source: Source, binary: str) -> None:
     with new_target(source, binary) as target:
         mount_volume_disk(target, "20G")
         target.start()
-        for wait, outcome in ((copying, "No workload was stopped"), (stopping, "still stopped")):
+        for wait, outcome in ((copying, "No workload was stopped"), (stopping, "may still be stopped")):
             output = interrupt(target, wait, lambda _: source.kill_component("kube-apiserver"))
             source.start()
             assert_mentions(output, outcome)
@@ -142,6 +147,7 @@ def interruptions(source: Source, binary: str) -> None:
         shoal_import(target, *FILES, "--reverse")
         applications.wait_for_pods(source)
         assert_same(state, desired_state(source))
+        eventually("the removal of the copy pods", lambda: not copy_pods(source))
 
 
 def overlap(source: Source, binary: str) -> None:

@@ -100,10 +100,10 @@ class Move:
         assert_same(self.state, desired_state(source))
 
 
-def move(source: Source, target: Target) -> Move:
+def move(source: Source, target: Target, *flags: str) -> Move:
     state, preserved, files = desired_state(source), identities(source), describe_files(source)
     with placing_orders(source) as orders:
-        output = shoal_import(target, "--yes")
+        output = shoal_import(target, "--yes", *flags)
     commands = [line for line in output.splitlines() if line.strip().startswith("shoal import") and "--reverse" in line]
     assert commands, f"no reverse command in: {output}"
     assert not running_pods(source), f"the source still runs pods in {running_pods(source)}"
@@ -165,6 +165,17 @@ def another_machine(source: Source, binary: str) -> None:
         rows = site(target)
         assert new_order in rows["order"], "a repeated import replaced newer data"
         assert len(rows["migration"]) == 1, "the finished Job ran again"
+
+
+def keep_traefik(source: Source, binary: str) -> None:
+    with new_target(source, binary) as target:
+        target.flags += ["--set", "ingress.enabled=false"]
+        target.start(*APPLICATION_IMAGES)
+        moved = move(source, target, "--keep-traefik")
+        target.wait_for_rollout("kube-system", "deployment/traefik")
+        moved.check_data(target)
+        applications.check_routes(source, "compare", target)
+        moved.reverse(source, target)
 
 
 def same_machine(source: Source, binary: str) -> None:

@@ -25,6 +25,7 @@ PARTS = {
     "interruptions": faults.interruptions,
     "overlap": faults.overlap,
     "another-machine": moves.another_machine,
+    "keep-traefik": moves.keep_traefik,
     "same-machine": moves.same_machine,
 }
 
