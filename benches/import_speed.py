@@ -91,7 +91,7 @@ def measure_volume(source: Source, target: Target) -> dict[str, float]:
         start = time.monotonic()
         command = pool.submit(run, *target.import_command("--yes", "--namespace", "volume"))
         try:
-            source.wait_for_stop("volume", "deployment/files")
+            source.wait_for_stop("volume", "deployment/files", commands.COMMAND_SECONDS)
             stopped = time.monotonic()
             eventually("the pod in Shoal", lambda: "1/1" in target.kubectl("get", "pods", "-n", "volume"), 0.2)
             pause = time.monotonic() - stopped

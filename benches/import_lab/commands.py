@@ -85,8 +85,8 @@ class Client:
     def patch(self, namespace: str, name: str, patch: Json, *flags: str) -> None:
         self.kubectl("patch", "-n", namespace, name, "--type=merge", "-p", json.dumps(patch), *flags)
 
-    def wait_for_stop(self, namespace: str, name: str) -> None:
-        self.kubectl("wait", "-n", namespace, name, "--for=jsonpath={.spec.replicas}=0", f"--timeout={WAIT_SECONDS}s")
+    def wait_for_stop(self, namespace: str, name: str, seconds: int = WAIT_SECONDS) -> None:
+        self.kubectl("wait", "-n", namespace, name, "--for=jsonpath={.spec.replicas}=0", f"--timeout={seconds}s")
 
     def wait_for_rollout(self, namespace: str, *names: str) -> None:
         self.kubectl("rollout", "status", "-n", namespace, *names, f"--timeout={WAIT_SECONDS}s")
