@@ -163,7 +163,7 @@ fn nfs_class_gives_each_claim_a_shared_directory() {
     says(&node, "writer", "echo kept >/data/row");
     assert_eq!(says(&node, "reader", "cat /data/row"), "kept");
     assert_eq!(says(&node, "other", "touch /data/own; ls /data"), "own");
-    hears(&node, "ProvisioningFailed", "mount.nfs did not mount");
+    hears(&node, "ProvisioningFailed", "No such file or directory");
     assert_eq!(node.kubectl(&["get", "pvc", "-o=jsonpath={.items[*].status.phase}"]), "Bound Pending Bound");
 
     let volume = node.kubectl(&["get", "pvc", "data", "-o=jsonpath={.spec.volumeName}"]);
