@@ -64,6 +64,8 @@ def main() -> None:
         commands.install()
         os.environ["LAB_PID"] = str(os.getpid())
         sandbox.enter()
+    # A shell starts background jobs with SIGINT ignored, which would also disable the sandbox's handler of SIGTERM.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     (logs / "commands.log").unlink(missing_ok=True)
     with sandbox.prepared(), contextlib.ExitStack() as stack:
         with reported("source", logs):
