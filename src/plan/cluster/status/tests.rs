@@ -50,7 +50,7 @@ fn each_problem_degrades_the_cluster_and_is_named() {
         (3, |r| r.quorum.alarms = vec!["replicas differ".into()], "alarm: replicas differ"),
         (1, |r| r.quorum.disk.full = true, "the disk of n1 is full"),
         (1, |r| r.tasks.push(TaskSummary { name: "dns".into(), failing: true, ..TaskSummary::default() }), "n1: dns"),
-        (1, |r| r.restoring = true, "run it again with the same backup"),
+        (1, |r| r.restoring = true, "run it again with the same backup, or repeat the interrupted `shoal import`"),
         (1, |r| r.unavailable_apis.extend([("v1.a.io".into(), "down".into())]), "blocks namespace deletion: down"),
         (1, |r| r.admission.failing_conversions.extend([("fans.a.io".into(), "down".into())]), "other versions: down"),
         (1, |r| r.nodes.clear(), "node n1 has no Node object"),
