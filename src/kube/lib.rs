@@ -15,6 +15,7 @@ pub mod admission_cel;
 pub mod auto_resize;
 pub mod catalog;
 pub mod cel_types;
+pub mod compressed;
 mod conversion;
 pub mod cron;
 pub mod decode;

@@ -115,6 +115,7 @@ impl Schema {
     /// Frees the shared schemas that are not in use and were compiled before the previous call.
     pub fn free_unused() {
         COMPILED.age();
+        compile::SUBSCHEMAS.age();
     }
 
     fn find_or_compile(schema: &Value, root_path: &str, patterns: &mut Patterns) -> Result<Arc<Self>, Vec<Violation>> {

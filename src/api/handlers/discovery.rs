@@ -21,6 +21,7 @@ use crate::codec::{answer, negotiate};
 use crate::request::body::{self, Body};
 use crate::request::headers::header;
 use shoal_kube::catalog::Catalog;
+use shoal_kube::compressed::CompressedBytes;
 use shoal_kube::status::Status;
 use shoal_kube::{discovery, openapi};
 use shoal_registry::query::Query;
@@ -60,8 +61,14 @@ pub struct DocumentSources<'a> {
 
 #[derive(Clone)]
 struct Document {
-    bytes: Bytes,
+    content: Content,
     etag: Arc<str>,
+}
+
+#[derive(Clone)]
+enum Content {
+    Plain(Bytes),
+    Compressed(Arc<CompressedBytes>),
 }
 
 /// Which document. The strings are a group and a version.
@@ -130,12 +137,14 @@ impl Name {
             Self::Resources(group, version) => discovery::resources(catalog, group, version)?,
             Self::OpenApiV2 => remote.openapi_v2(catalog),
             Self::OpenApiV2Protobuf => {
-                return Some(Document::new(openapi::encode_v2(&remote.openapi_v2(catalog)).into()));
+                return Some(Document::compressed(openapi::encode_v2(&remote.openapi_v2(catalog)).into()));
             }
             Self::OpenApiV3Index => remote.openapi_v3_index(catalog),
             Self::OpenApiV3(group, version) => openapi::v3(catalog, &version_path(group, version))?,
         };
-        Some(Document::new(value.to_string().into()))
+        let bytes = Bytes::from(value.to_string());
+        let has_schemas = matches!(self, Self::OpenApiV2 | Self::OpenApiV3(..));
+        Some(if has_schemas { Document::compressed(bytes) } else { Document::new(bytes) })
     }
 }
 
@@ -146,7 +155,24 @@ fn version_path(group: &str, version: &str) -> String {
 impl Document {
     fn new(bytes: Bytes) -> Self {
         let tag = URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, &bytes));
-        Self { bytes, etag: format!("\"{tag}\"").into() }
+        Self { content: Content::Plain(bytes), etag: format!("\"{tag}\"").into() }
+    }
+
+    /// For OpenAPI documents: they take megabytes, and clients rarely download them again.
+    fn compressed(bytes: Bytes) -> Self {
+        match CompressedBytes::new(&bytes) {
+            Ok(compressed) => Self { content: Content::Compressed(Arc::new(compressed)), ..Self::new(bytes) },
+            Err(_) => Self::new(bytes),
+        }
+    }
+
+    async fn bytes(&self) -> Result<Bytes, Status> {
+        match &self.content {
+            Content::Plain(bytes) => Ok(bytes.clone()),
+            Content::Compressed(compressed) => pool::offload(async { compressed.read() })
+                .await
+                .map_err(|error| Status::internal(format!("failed to decompress the document: {error}"))),
+        }
     }
 }
 
@@ -191,7 +217,8 @@ impl Documents {
                 let download = remote.find(group, version).and_then(|api| api.openapi_v3.as_ref());
                 let download = download.ok_or_else(Status::no_such_path)?;
                 let etag = format!("\"{}\"", download.digest).into();
-                let response = cached(&Document { bytes: download.bytes.clone(), etag }, JSON, headers);
+                let document = Document { content: Content::Plain(download.bytes.clone()), etag };
+                let response = cached(&document, JSON, headers).await?;
                 return self.check_hash(sources, &version_path(group, version), query, response).await;
             }
             ["api"] if !aggregated(headers) => {
@@ -200,7 +227,7 @@ impl Documents {
             // It lists only versions, and is too small to be worth caching.
             ["apis", group] => {
                 let group = remote.group(catalog, group).ok_or_else(Status::no_such_path)?;
-                return Ok(cached(&Document::new(group.to_string().into()), JSON, headers));
+                return cached(&Document::new(group.to_string().into()), JSON, headers).await;
             }
             _ => {}
         }
@@ -208,7 +235,7 @@ impl Documents {
         if matches!(name, Name::OpenApiV2 | Name::OpenApiV3(..)) {
             negotiate::accepted(header(headers, &ACCEPT), false)?;
         }
-        let response = cached(&self.get(sources, name).await?, name.media_type(), headers);
+        let response = cached(&self.get(sources, name).await?, name.media_type(), headers).await?;
         let Name::OpenApiV3(group, version) = name else { return Ok(response) };
         self.check_hash(sources, &version_path(group, version), query, response).await
     }
@@ -223,7 +250,7 @@ impl Documents {
     ) -> Result<Response<Body>, Status> {
         let Some(hash) = query.get("hash") else { return Ok(response) };
         let index = self.get(sources, Name::OpenApiV3Index).await?;
-        let index: Value = serde_json::from_slice(&index.bytes).unwrap_or_default();
+        let index: Value = serde_json::from_slice(&index.bytes().await?).unwrap_or_default();
         let entry = index.get("paths").and_then(|paths| paths.get(path));
         let url = entry.and_then(|entry| entry.get("serverRelativeURL")?.as_str()).ok_or_else(Status::no_such_path)?;
         if url.ends_with(&format!("?hash={hash}")) {
@@ -262,9 +289,10 @@ fn wants_protobuf(headers: &HeaderMap) -> bool {
 }
 
 /// The document, or 304 where the client has it.
-fn cached(document: &Document, kind: &'static str, headers: &HeaderMap) -> Response<Body> {
+async fn cached(document: &Document, kind: &'static str, headers: &HeaderMap) -> Result<Response<Body>, Status> {
     let known = header(headers, &IF_NONE_MATCH).split(',').any(|etag| etag.trim() == &*document.etag);
-    let mut response = answer::response(kind, document.bytes.clone());
+    let bytes = if known { Bytes::new() } else { document.bytes().await? };
+    let mut response = answer::response(kind, bytes);
     if known {
         *response.body_mut() = body::empty();
         *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -273,7 +301,7 @@ fn cached(document: &Document, kind: &'static str, headers: &HeaderMap) -> Respo
         response.headers_mut().insert(ETAG, etag);
     }
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    response
+    Ok(response)
 }
 
 fn paths(DocumentSources { catalog, remote }: DocumentSources<'_>) -> Value {

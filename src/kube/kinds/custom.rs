@@ -19,6 +19,7 @@ pub use self::version_order::priority as version_rank;
 pub use self::versioning::Versioning;
 use super::{Fields, Rules};
 use crate::catalog::Catalog;
+use crate::compressed::CompressedBytes;
 use crate::jsonpath::{self, JsonPath};
 use crate::print::Printer;
 use crate::print::column::Shown;
@@ -28,7 +29,7 @@ use crate::strategy::Stamp;
 use crate::structural::{MergeSchema, Schema, Violation};
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
-use shoal_model::{CollectTree as _, ResourceId, SharedSort as _, intern};
+use shoal_model::{CollectTree as _, ResourceId, SharedSort as _, intern, json_text};
 
 /// What a definition that is being deleted still offers.
 const ENDING: &[Verb] =
@@ -43,8 +44,8 @@ pub struct CustomType {
     pub(crate) schema: Arc<Schema>,
     /// The schemas of all versions, served or not. A stored object may be of any of them.
     schemas: Arc<BTreeMap<String, Arc<Schema>>>,
-    /// The schema as its author wrote it.
-    written: Value,
+    /// The schema as its author wrote it, in JSON. `None` in rows that are not published.
+    written: Option<CompressedBytes>,
     /// Columns beside the name.
     pub(crate) columns: Vec<CustomColumn>,
     /// Where a `Scale` finds its numbers; `None` without that subresource.
@@ -90,10 +91,11 @@ impl CustomType {
         let columns: Vec<CustomColumn> = columns.into_iter().flatten().filter_map(CustomColumn::of).collect();
         let age = json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" });
         let scale = version.pointer("/subresources/scale").filter(|scale| scale.is_object());
+        let compress = || CompressedBytes::new(&serde_json::to_vec(&*schema_of(version)).ok()?).ok();
         Some(Self {
             schema: Arc::clone(definition.schemas.get(text(version, "name"))?),
             schemas: Arc::clone(&definition.schemas),
-            written: if definition.is_published { schema_of(version).into_owned() } else { Value::Null },
+            written: if definition.is_published { compress() } else { None },
             columns: if columns.is_empty() { CustomColumn::of(&age).into_iter().collect() } else { columns },
             scale: scale.and_then(ScalePaths::of),
             has_versions: definition.has_versions,
@@ -142,7 +144,10 @@ impl CustomType {
 
     /// The schema for the documents. Version 2 cannot say all of it. What all objects have is as in `built_in`, another kind's schema.
     pub(crate) fn published(&self, v2: bool, built_in: &Value) -> Value {
-        let mut schema = self.written.clone();
+        let written = self.written.as_ref().and_then(|written| written.read().ok());
+        // The text was encoded from a `Value` in this process, so it needs no limit.
+        let schema = written.and_then(|text| json_text::read_with_limit::<Value>(&text, usize::MAX).ok());
+        let Some(mut schema) = schema else { return json!({ "type": "object" }) };
         if v2 && schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true)) {
             // With any property named, clients would refuse all others.
             return json!({ "type": "object" });

@@ -53,6 +53,18 @@ impl<T> Cache<T> {
         Ok(compiled)
     }
 
+    /// Returns the entry that is in use for `identity`, or else `value` as a new one. The cache does not keep it alive.
+    pub fn share(&self, identity: &str, value: T) -> Arc<T> {
+        let key = digest(&SHA256, identity.as_bytes());
+        let mut entries = self.0.lock();
+        if let Some(known) = entries.by_digest.get(key.as_ref()).and_then(Weak::upgrade) {
+            return known;
+        }
+        let entry = Arc::new(value);
+        entries.index(key.as_ref().to_vec(), &entry);
+        entry
+    }
+
     /// Stops keeping alive the entries that were already present at the previous call.
     pub fn age(&self) {
         let mut entries = self.0.lock();
@@ -78,6 +90,10 @@ impl<T> Entries<T> {
         }
         self.recent.push_back(Recent { _entry: Arc::clone(entry), weight, is_old: false });
         self.recent_bytes += weight;
+        self.index(key, entry);
+    }
+
+    fn index(&mut self, key: Vec<u8>, entry: &Arc<T>) {
         self.by_digest.insert(key, Arc::downgrade(entry));
         if self.by_digest.len() >= self.sweep_at {
             self.remove_dead();

@@ -1,7 +1,11 @@
 //! The way from a schema's JSON to its tree: reads keywords, and asks the rules about each place.
 
+use std::fmt::Write as _;
+use std::sync::Arc;
+
 use serde_json::Value;
 
+use super::cache::Cache;
 use super::format::Format;
 use super::place::Place;
 use super::rules::{self, lists};
@@ -15,6 +19,9 @@ const DEPTH_MAX: usize = 100;
 
 /// Schemas in a schema. The largest definitions in use have some ten thousand.
 const NODES_MAX: usize = 100_000;
+
+/// Generated definitions repeat types such as label selectors and pod templates in every kind and version.
+pub static SUBSCHEMAS: Cache<Subschema> = Cache::new();
 
 /// Reads a schema; what it gives is of use only where there are no violations.
 pub struct Compiler<'r> {
@@ -102,6 +109,16 @@ impl<'r> Compiler<'r> {
         node
     }
 
+    /// Checks a schema at its own position, and then reuses an equal one if that is in use.
+    fn shared_node(&mut self, value: &Value, place: &Place, position: Position) -> Arc<Subschema> {
+        let node = self.node(value, place, position);
+        // After a violation, a node may be incomplete. A junctor is shared with the node that has it.
+        if position.junctor || !self.faults.is_empty() {
+            return Arc::new(node);
+        }
+        SUBSCHEMAS.share(&identity(value, &node), node)
+    }
+
     fn rules(&mut self, source: Source, position: Position, node: &Subschema) {
         rules::keywords(source, position, &mut self.faults);
         if position.junctor {
@@ -142,11 +159,11 @@ impl<'r> Compiler<'r> {
     fn below(&mut self, source: Source, position: Position, node: &mut Subschema) {
         if let Some(items) = source.get("items").filter(|items| !items.is_array()) {
             let place = Place::Field(source.place, "items");
-            node.items = Some(Box::new(self.node(items, &place, position.below(Level::Item))));
+            node.items = Some(self.shared_node(items, &place, position.below(Level::Item)));
         }
         let place = Place::Field(source.place, "properties");
         for (name, schema) in source.map("properties", &mut self.faults).into_iter().flatten() {
-            let field = self.node(schema, &Place::Key(&place, name), position.field(name, node.form));
+            let field = self.shared_node(schema, &Place::Key(&place, name), position.field(name, node.form));
             node.fields.insert(name.clone(), field);
         }
         node.others = match source.get("additionalProperties") {
@@ -159,7 +176,7 @@ impl<'r> Compiler<'r> {
                     below.no_default = Some("inside additionalProperties applying to object metadata");
                 }
                 let place = Place::Field(source.place, "additionalProperties");
-                Others::Schema(Box::new(self.node(schema, &place, below)))
+                Others::Schema(self.shared_node(schema, &place, below))
             }
         };
     }
@@ -246,4 +263,23 @@ impl<'r> Compiler<'r> {
         let branch = |(at, schema)| self.node(schema, &Place::Item(&place, at), position(at));
         schemas.iter().enumerate().map(branch).collect()
     }
+}
+
+/// A text that only equal compiled schemas have in common. Children are already shared, so their addresses identify
+/// them. An address cannot be reused while the parent is alive.
+fn identity(source: &Value, node: &Subschema) -> String {
+    let mut text = String::new();
+    for (keyword, value) in source.as_object().into_iter().flatten() {
+        let _ = match (keyword.as_str(), &node.items, &node.others) {
+            ("description", ..) => Ok(()),
+            ("properties", ..) => {
+                node.fields.iter().try_for_each(|(name, field)| write!(text, ".{name:?}@{:p},", Arc::as_ptr(field)))
+            }
+            ("items", Some(child), _) | ("additionalProperties", _, Others::Schema(child)) => {
+                write!(text, "{keyword}@{:p},", Arc::as_ptr(child))
+            }
+            _ => write!(text, "{keyword:?}:{value},"),
+        };
+    }
+    text
 }

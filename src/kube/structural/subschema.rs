@@ -1,6 +1,7 @@
 //! The compiled form of a schema: a tree of what a value may be.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde_json::Value;
 
@@ -17,9 +18,9 @@ pub struct Subschema {
     /// Unknown fields stay.
     pub preserve: bool,
     pub default: Option<Value>,
-    pub fields: BTreeMap<String, Subschema>,
+    pub fields: BTreeMap<String, Arc<Subschema>>,
     pub others: Others,
-    pub items: Option<Box<Subschema>>,
+    pub items: Option<Arc<Subschema>>,
     pub list: ListType,
     /// An object that is replaced as a whole by a merge.
     pub atomic: bool,
@@ -58,7 +59,7 @@ pub enum Others {
     Any,
     /// `false`.
     Nothing,
-    Schema(Box<Subschema>),
+    Schema(Arc<Subschema>),
 }
 
 /// `x-kubernetes-list-type`.

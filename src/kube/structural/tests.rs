@@ -143,6 +143,25 @@ fn equal_schemas_are_compiled_once() {
 }
 
 #[test]
+fn subschemas_are_shared_only_if_they_are_equal() {
+    for (template, one, other, is_shared) in [
+        (r#"{"type":"array","items":{"type":"string","description":"$"}}"#, "a", "b", true),
+        (r#"{"type":"object","properties":{"a":{"type":"string","description":"$"}}}"#, "a", "b", true),
+        (r#"{"type":"array","items":{"type":"string","pattern":"$"}}"#, "a", "b", false),
+        (r#"{"type":"object","properties":{"$":{"type":"string"}}}"#, "a", "b", false),
+        (r#"{"type":"object","properties":{"description":{"type":"$"}}}"#, "string", "integer", false),
+        (r#"{"type":"object","additionalProperties":{"type":"$"}}"#, "string", "integer", false),
+        (r#"{"type":"object","additionalProperties":$}"#, "true", r#"{"type":"string"}"#, false),
+        (r#"{"type":"integer","default":$}"#, "1", "2", false),
+        (r#"{"type":"integer","not":{"minimum":$}}"#, "1", "2", false),
+    ] {
+        let [one, other] = [one, other].map(|part| schema(&template.replace('$', part)));
+        let is_same = std::sync::Arc::ptr_eq(&one.root.fields["spec"], &other.root.fields["spec"]);
+        assert_eq!(is_same, is_shared, "{template}");
+    }
+}
+
+#[test]
 fn merges_know_the_keys_of_lists() {
     let schema = schema(
         r#"{"type":"object","properties":{

@@ -40,7 +40,8 @@ fn branch(schema: &Subschema, structure: &Subschema, places: Places, faults: &mu
     let (place, check) = (Place::Field(places.structure, "properties"), Place::Field(places.check, "properties"));
     for (name, field) in &schema.fields {
         let (place, check) = (Place::Key(&place, name), Place::Key(&check, name));
-        counterpart(field, structure.fields.get(name), Places { structure: &place, check: &check }, faults);
+        let declared = structure.fields.get(name).map(|declared| &**declared);
+        counterpart(field, declared, Places { structure: &place, check: &check }, faults);
     }
 }
 
