@@ -67,8 +67,9 @@ impl Loops {
         loops.spawn_guarded("agent/node-status", parts.node_status_services(), move |own, _| {
             node::keep(own, scarce.clone(), Arc::clone(&shared))
         });
-        loops.spawn("agent/shutdown", parts.node_status_services(), move |own, agent| {
-            shutdown::stages::run(own, agent, Arc::clone(&health))
+        let services = (parts.node_status_services(), parts.volume_services());
+        loops.spawn("agent/shutdown", services, move |(own, storage), agent| {
+            shutdown::stages::run(own, storage, agent, Arc::clone(&health))
         });
         loops
     }

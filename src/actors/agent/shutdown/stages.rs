@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::REPORTED_WITHIN;
 use crate::agent::message::{Message, Supervised};
+use crate::agent::mounter::{self, VolumeServices};
 use crate::agent::node::{self, NodeStatusServices, RuntimeHealth};
 use crate::agent::pod::message::PodMessage;
 use shoal_kube::object::Object;
@@ -20,7 +21,12 @@ use shoal_view::Stored as _;
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Waits for the request, and carries it out.
-pub async fn run(parts: NodeStatusServices, agent: ActorRef<Message>, health: Arc<RuntimeHealth>) {
+pub async fn run(
+    parts: NodeStatusServices,
+    storage: VolumeServices,
+    agent: ActorRef<Message>,
+    health: Arc<RuntimeHealth>,
+) {
     let mut requests = parts.shutdown.deadline.subscribe();
     let Ok(Some(deadline)) = requests.wait_for(Option::is_some).await.map(|deadline| *deadline) else { return };
     // First, or the replacements of the pods would be placed here.
@@ -29,7 +35,13 @@ pub async fn run(parts: NodeStatusServices, agent: ActorRef<Message>, health: Ar
     pods.retain(|(pod, _)| !has_ended(&parts, pod));
     let stages = shutdown::stages(pods.iter().map(|pod| (priority(&pod.0), pod.clone())));
     for (done, stage) in stages.iter().enumerate() {
-        let grace = shutdown::share(deadline.saturating_duration_since(Instant::now()), stages.len() - done);
+        let stages_left = stages.len() - done;
+        let share = move || shutdown::share(deadline.saturating_duration_since(Instant::now()), stages_left);
+        // This stage may have the CSI driver of the previous one. A FUSE client in the driver's pod has unwritten data.
+        if let Some(previous) = done.checked_sub(1).and_then(|index| stages.get(index)) {
+            let _ = timeout(share() / 2, wait_for_unmounts(&storage, previous)).await;
+        }
+        let grace = share();
         tracing::info!(
             pods = stage.len(),
             grace_ms = grace.as_millis(),
@@ -47,6 +59,14 @@ pub async fn run(parts: NodeStatusServices, agent: ActorRef<Message>, health: Ar
 async fn ended(parts: &NodeStatusServices, pods: &[Supervised]) {
     for (pod, _) in pods {
         while !has_ended(parts, pod) {
+            sleep(POLL_EVERY).await;
+        }
+    }
+}
+
+async fn wait_for_unmounts(storage: &VolumeServices, pods: &[Supervised]) {
+    for (pod, _) in pods {
+        while mounter::pods(storage).await.is_ok_and(|users| users.contains(pod.uid())) {
             sleep(POLL_EVERY).await;
         }
     }
