@@ -4,6 +4,7 @@
 mod driver;
 mod faults;
 mod layout;
+mod root_directory;
 mod sidecars;
 pub mod wire;
 
@@ -120,6 +121,7 @@ fn a_volume_is_attached_mounted_grown_and_moved_from_a_killed_node() {
     layout::check_kubelet_paths(&api, &other, &first, &pods[0]);
     says(&api, "get --raw /api/v1/nodes/n1/proxy/metrics", r#"persistentvolumeclaim="data"} 300"#);
     grows(&api, &first);
+    lost_mount_is_restored_before_a_restart(&api, &first, &pods[0]);
     a_node_writes_only_its_own(&api);
     says(&api, "logs onlooker", "device-plugins plugins plugins_registry pod-resources pods plugins_registry/test.sock .");
 
@@ -167,6 +169,17 @@ fn grows(api: &Machine, driver: &Driver) {
     says(api, "get pvc data", "16Mi");
     let call = driver.calls("NodeExpandVolume").remove(0);
     assert_eq!([call.field(3).text(1), call.entry(6, "key")], ["16777216", "of-stage"]);
+}
+
+fn lost_mount_is_restored_before_a_restart(api: &Machine, driver: &Driver, pod: &str) {
+    let mounts = driver.mounts();
+    driver.lose_targets();
+    assert_eq!(driver.mounts(), mounts - 1);
+    // The container may exit before the command has returned.
+    _ = ask(api, &format!("exec {pod} -- touch /data/before /data/exit"));
+    says(api, "get events", "is no longer mounted on the node");
+    says(api, &format!("exec {pod} -- ls /data"), "before");
+    assert_eq!(driver.mounts(), mounts);
 }
 
 fn a_node_writes_only_its_own(api: &Machine) {

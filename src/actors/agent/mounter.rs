@@ -79,10 +79,12 @@ fn driver(parts: &VolumeServices, name: &str) -> Result<Arc<dyn VolumeDriver>, E
 }
 
 /// Stages and publishes a volume for a pod, and grows it where its claim waits for that. Sets the paths of `publication`.
+/// A refresh of a mounted volume only publishes it.
 pub(super) async fn set_up(
     parts: &VolumeServices,
     volume: &NodeVolume,
     claim: Option<String>,
+    is_refresh: bool,
     publication: &mut Publication,
 ) -> Result<PublishedVolume, Error> {
     let (name, user, driver) = (volume.unique_name(), publication.at.user(), driver(parts, &volume.driver)?);
@@ -104,7 +106,7 @@ pub(super) async fn set_up(
         volume.selinux_context = joined.map_err(Error::Busy)?;
     }
     let volume = &*volume;
-    let is_published = known.published.contains(&user);
+    let is_published = is_refresh && known.published.contains(&user);
     if !is_published {
         record.volume = volume.clone();
         record.claim = claim.map(|claim| (publication.namespace.clone(), claim));

@@ -9,6 +9,7 @@ pub mod context;
 mod freezes;
 mod image_volumes;
 mod images;
+mod lost_mounts;
 pub mod message;
 mod perform;
 mod pod_level;

@@ -95,6 +95,13 @@ impl CsiPlugin {
         Err(Error::System(why.into()))
     }
 
+    /// Whether a driver has published a file system at `target`, where only a plain directory or nothing is left.
+    pub fn has_lost_mount(target: &Path) -> bool {
+        volume_data(target).exists()
+            && is_mounted(target).is_ok_and(|is_mounted| !is_mounted)
+            && !target.symlink_metadata().is_ok_and(|metadata| !metadata.is_dir())
+    }
+
     /// `NodeUnpublishVolume`.
     pub async fn unpublish(&self, volume: &NodeVolume, at: &MountPaths) -> Result<(), Error> {
         self.undo("/csi.v1.Node/NodeUnpublishVolume", volume, &at.target).await

@@ -28,6 +28,6 @@ spec:
       containers:
       - name: main
         image: IMAGE
-        command: [sh, -c, 'while true; do hostname >>/data/writers; sleep 0.2; done']
+        command: [sh, -c, 'until rm /data/exit 2>/dev/null; do hostname >>/data/writers; sleep 0.2; done']
         volumeMounts: [{name: data, mountPath: /data}, {name: inline, mountPath: /inline}]
         volumeDevices: [{name: raw, devicePath: /dev/raw}]

@@ -43,6 +43,7 @@ pub struct Driver {
 struct State {
     node: String,
     data: PathBuf,
+    root: PathBuf,
     disks: PathBuf,
     faults: BTreeMap<String, Fault>,
     calls: Vec<(String, Wire)>,
@@ -51,9 +52,15 @@ struct State {
 
 impl Driver {
     pub fn start(node: &str, data: &Path, disks: &Path, socket: &str) -> Self {
+        Self::start_with_root(node, data, disks, socket, Path::new("/var/lib/kubelet"))
+    }
+
+    /// Starts a driver that is configured with `root` as the kubelet's root directory.
+    pub fn start_with_root(node: &str, data: &Path, disks: &Path, socket: &str, root: &Path) -> Self {
         let state = Arc::new(Mutex::new(State {
             node: node.into(),
             data: data.into(),
+            root: root.into(),
             disks: disks.into(),
             ..State::default()
         }));
@@ -83,6 +90,12 @@ impl Driver {
     /// The requests of a method so far.
     pub fn calls(&self, method: &str) -> Vec<Wire> {
         self.state.lock().calls.iter().filter(|call| call.0 == method).map(|call| call.1.clone()).collect()
+    }
+
+    /// Unmounts the volume `data` of all pods without a request, as ceph-csi does when it repairs a mount for another pod.
+    pub fn lose_targets(&self) {
+        let mounts = &mut self.state.lock().mounts;
+        mounts.retain(|path| !path.ends_with("data/mount") || umount2(path, MntFlags::MNT_DETACH).is_err());
     }
 
     pub fn mounts(&self) -> usize {
@@ -151,7 +164,7 @@ impl State {
             "GetInfo" => vec![
                 bytes(1, "CSIPlugin"),
                 bytes(2, NAME),
-                bytes(3, format!("/var/lib/kubelet/{SOCKET}")),
+                bytes(3, format!("{}/{SOCKET}", self.root.display())),
                 bytes(4, "1.0.0"),
             ],
             "GetPluginInfo" => vec![bytes(1, NAME), bytes(2, "1")],
@@ -172,7 +185,7 @@ impl State {
     }
 
     fn work(&mut self, method: &str, asked: &Wire) {
-        let path = |field| self.data.join(asked.text(field).strip_prefix("/var/lib/kubelet/").unwrap());
+        let path = |field| self.data.join(Path::new(&asked.text(field)).strip_prefix(&self.root).unwrap());
         let disk = self.disks.join(asked.text(1));
         match method {
             "NodeStageVolume" => self.bind(&disk, path(3)),

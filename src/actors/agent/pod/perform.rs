@@ -10,7 +10,7 @@ use super::context::PodContext;
 use super::freezes::between_freezes;
 use super::images::{ensure_image, image_volume};
 use super::message::PodMessage;
-use super::volumes;
+use super::{lost_mounts, volumes};
 use crate::agent::{probing, spec};
 use shoal_fault::fault;
 use shoal_model::Timestamp;
@@ -135,8 +135,13 @@ async fn start(site: &PodContext, id: &ContainerId) -> Result<(), Error> {
     loop {
         match in_time(site, site.parts.runtime.start(id)).await {
             Some(Err(Error::System(_))) if tries < START_TRIES => tries += 1,
-            Some(answer) => return answer,
-            None => return Err(abandon(site, id).await),
+            Some(Err(error)) => return Err(error),
+            // A driver can unmount a volume between the creation and the start.
+            Some(Ok(())) => match lost_mounts::check(site, &id.container) {
+                Ok(()) => return Ok(()),
+                Err(message) => return Err(abandon(site, id, Error::Start(message)).await),
+            },
+            None => return Err(abandon(site, id, deadline_exceeded()).await),
         }
         tokio::time::sleep(WAIT_AGAIN_AFTER).await;
     }
@@ -147,16 +152,16 @@ async fn in_time<T>(site: &PodContext, call: impl Future<Output = T>) -> Option<
     site.parts.starts.run(async { timeout(RUNTIME_DEADLINE, call).await.ok() }).await
 }
 
-/// Removes a container whose start hangs: it might otherwise begin to run beside its successor.
-async fn abandon(site: &PodContext, id: &ContainerId) -> Error {
+/// Removes a container whose start is given up: it might otherwise run beside its successor. Returns `cause`.
+async fn abandon(site: &PodContext, id: &ContainerId, cause: Error) -> Error {
     for _ in 0..START_TRIES {
         match timeout(RUNTIME_DEADLINE, site.parts.runtime.remove(id)).await {
             Ok(Ok(())) => break,
-            answer => tracing::warn!(container = id.container, ?answer, "failed to abort a hung container start"),
+            answer => tracing::warn!(container = id.container, ?answer, "failed to abort a container start"),
         }
         tokio::time::sleep(WAIT_AGAIN_AFTER).await;
     }
-    deadline_exceeded()
+    cause
 }
 
 fn deadline_exceeded() -> Error {
@@ -218,6 +223,9 @@ async fn attach(site: &PodContext, myself: &ActorRef<PodMessage>) -> ActionOutco
 }
 
 async fn create(site: &PodContext, container: &str, attempt: u32, image_id: &str) -> ActionOutcome {
+    if let Err(message) = lost_mounts::check(site, container) {
+        return ActionOutcome::Failed(ActionFailure { reason: "CreateContainerError", message });
+    }
     let (mut spec, events) = match spec::container(site, container, attempt, image_id).await {
         Ok(made) => made,
         Err(failure) => return ActionOutcome::Failed(failure),

@@ -21,7 +21,7 @@ use shoal_plan::pod::adopt::Found;
 use shoal_plan::pod::observed::IncarnationPhase;
 use shoal_plan::pod::resize::allocation::PodAllocation;
 use shoal_plan::pod::start_permission::StartWait;
-use shoal_plan::pod::volumes::MountedVolume;
+use shoal_plan::pod::volumes::{MountedVolume, VolumeState};
 use shoal_plan::pod::{self, ActionOutcome, Observed, PodAction, PodEvent, Terminated};
 use shoal_runtime::{ContainerId, PodAddresses};
 
@@ -270,6 +270,11 @@ impl PodState {
         let started = matches!((action, &outcome), (PodAction::StartContainer { .. }, ActionOutcome::Done));
         if matches!((action, &outcome), (PodAction::PrepareClaims, ActionOutcome::Done)) {
             self.spawn(super::claims::watch_health(self.site(), self.myself.clone()));
+        }
+        for name in super::lost_mounts::find(&self.pod, action, &outcome) {
+            // No container starts until the volume is mounted again.
+            Arc::make_mut(&mut self.volumes).remove(&name);
+            self.observed.volumes.entry(name).or_default().state = VolumeState::Uncertain;
         }
         let events = self.observed.finished(&self.pod, action, outcome, self.parts.clock.now());
         self.tell(events);

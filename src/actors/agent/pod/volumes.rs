@@ -85,7 +85,9 @@ async fn recorded(site: &PodContext, volume: &Volume, source: &NodeVolume) -> Re
         labelled.selinux_context = spec::selinux::mount_context(&*parts.objects, &site.pod, &volume.name, source)?;
     }
     let source = &labelled;
-    let published = mounter::set_up(&parts.storage, source, claim_name(&key.name, volume), &mut publication).await?;
+    let claim = claim_name(&key.name, volume);
+    let is_refresh = site.volumes.contains_key(&volume.name);
+    let published = mounter::set_up(&parts.storage, source, claim, is_refresh, &mut publication).await?;
     if let Some(group) = publication.group.filter(|_| published.takes_group && !read_only && !source.block) {
         let always = context.and_then(|context| context.fs_group_change_policy.as_deref()) != Some("OnRootMismatch");
         parts.volumes.share(&publication.at, &published.path, group, always).await?;

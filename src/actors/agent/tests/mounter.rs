@@ -153,3 +153,39 @@ async fn a_released_volume_is_not_deleted_under_a_pod_nor_reached_without_its_cl
     assert_eq!(bench.volumes.persistent(), []);
     assert_eq!(bench.api.value(&volume_key()).unwrap()["metadata"]["annotations"][STATE], "deleted");
 }
+
+#[tokio::test(start_paused = true)]
+async fn disconnected_mount_is_staged_and_published_again() {
+    for (step, error, is_mounted_again) in [
+        ("HOLLOW_FAIL_START", "/d: Transport endpoint is not connected (os error 107)", true),
+        ("HOLLOW_FAIL_CREATE", "stat /d: transport endpoint is not connected", true),
+        ("HOLLOW_FAIL_START", "executable file not found", false),
+    ] {
+        let bench = Bench::with_claim(PROVISIONER, "ReadWriteOnce").await;
+        let mounts = json!([{ "name": "data", "mountPath": "/d" }]);
+        let container = json!({ "volumeMounts": mounts, "env": [{ "name": step, "value": error }] });
+        let volumes = json!({ "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "c" } }] });
+        bench.api.put(key("a"), pod("a", container, volumes));
+        bench.pass(1).await;
+        bench.volumes.reboot();
+        bench.pass(60).await;
+        assert_eq!(bench.mounts(), (false, is_mounted_again, usize::from(is_mounted_again)), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_keeps_drivers_running_for_a_limited_time_until_volumes_are_unmounted() {
+    for is_hung in [false, true] {
+        let bench = Bench::with_claim(PROVISIONER, "ReadWriteOnce").await;
+        bench.api.put(key("driver"), pod("driver", json!({}), json!({ "priority": 9 })));
+        bench.add_user("a").await;
+        bench.volumes.hang(is_hung);
+        let watch = async {
+            bench.pass(10).await;
+            assert_eq!(bench.running(), usize::from(is_hung));
+            bench.pass(15).await;
+            assert_eq!(bench.running(), 0);
+        };
+        tokio::join!(bench.parts.shutdown.end_pods(Duration::from_secs(30)), watch);
+    }
+}
