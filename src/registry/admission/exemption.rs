@@ -132,6 +132,15 @@ fn is_essential(request: &AdmissionRequest<'_>) -> bool {
         | API_SERVICE_CONTROLLER => true,
         // Pods verify the API server with `kube-root-ca.crt`, which changes when the CA is rotated.
         "service-account-controller" => request.resource.id == id::CONFIG_MAPS,
-        _ => false,
+        _ => is_progress_report(request),
     }
+}
+
+/// Whether a controller only records what it has observed. Rollouts, quotas and evictions wait for these records. Other
+/// statuses grant something, such as a certificate, an address or a device.
+fn is_progress_report(request: &AdmissionRequest<'_>) -> bool {
+    let resource = request.resource.id;
+    matches!(request.subresource, Some("status" | "finalize"))
+        && (matches!(resource.group, "apps" | "autoscaling" | "batch" | "policy")
+            || matches!(resource, id::NAMESPACES | id::REPLICATION_CONTROLLERS | id::RESOURCE_QUOTAS))
 }
