@@ -37,6 +37,8 @@ use shoal_world::pool;
 
 const USER: &str = "system:serviceaccount:kube-system:namespace-controller";
 const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+/// These APIs are read-only by their specification, so a namespace does not wait for them. In Kubernetes it does.
+const METRICS_GROUPS: [&str; 3] = ["metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io"];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum time between two sweeps of one namespace.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -158,6 +160,9 @@ impl NamespaceSweeper<'_> {
 
     fn checked(&self, api: &Arc<RemoteApi>) -> Option<CheckedApi> {
         let backend = self.aggregator.backend(api);
+        if METRICS_GROUPS.contains(&api.group.as_str()) {
+            return Some(CheckedApi { api: Arc::clone(api), backend, resources: Some(Vec::new()) });
+        }
         let ServerState { availability: Some(_), resources, .. } = backend.observed.lock().clone() else { return None };
         let mut resources: Option<Vec<DiscoveredResource>> =
             resources.and_then(|list| serde_json::from_slice(&list.bytes).ok());

@@ -363,6 +363,17 @@ async fn aggregation_lists_malformed_discovery_as_stale() {
 }
 
 #[tokio::test]
+async fn aggregation_outage_of_a_metrics_api_delays_no_namespace() {
+    let mut fixture = Fixture::registered().await;
+    fixture.api.ok("POST", API_SERVICES, api_service("external.metrics.k8s.io")).await;
+    fixture.start_tasks();
+    fixture.delete_shop().await;
+    let sweep = fixture.sweep_of_shop().await;
+    assert!(sweep.apis.contains("v1.external.metrics.k8s.io"));
+    assert_eq!(sweep.undiscovered, ["wardle.example.com/v1"]);
+}
+
+#[tokio::test]
 async fn aggregation_merges_openapi() {
     let fixture = Fixture::available().await;
     let api = &fixture.api;
