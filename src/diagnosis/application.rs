@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::checks::{Checks, Members};
+use crate::extension::{self, ApiExtensions};
 use crate::facts::{DiagnosisInput, Facts, Lookup};
 use crate::grouping::{self, Grouping};
 use crate::network::{self, Network};
@@ -26,13 +27,14 @@ pub enum SubjectError {
 pub fn sources() -> Vec<ResourceId> {
     let others = [id::NODES, id::STORAGE_CLASSES, id::CSI_DRIVERS];
     let all = kinds::SUBJECTS.concat().into_iter().chain(others).chain(network::SOURCES.iter().copied());
-    all.collect_tree::<BTreeSet<_>>().into_iter().collect()
+    all.chain(extension::SOURCES).collect_tree::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Diagnoses the applications that `request` selects.
 pub fn diagnose(input: &DiagnosisInput<'_>, request: &DiagnosisRequest) -> Result<Diagnosis, SubjectError> {
     let facts = &Facts::new(input);
     let network = Network::new(facts);
+    let extensions = ApiExtensions::new(facts);
     let scope = request.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let namespace = scope.unwrap_or("default");
     let mut applications = Vec::new();
@@ -42,7 +44,7 @@ pub fn diagnose(input: &DiagnosisInput<'_>, request: &DiagnosisRequest) -> Resul
             let members = Members { url: Some(url), ..network.resolve_url(url, namespace, &mut checks) };
             let namespace = members.subject.map_or(namespace, |subject| &*subject.key.namespace);
             let members = Grouping::new(facts, Some(namespace), usize::MAX).behind_services(members);
-            applications.push(check(facts, &network, &members, checks));
+            applications.push(check(facts, &network, &extensions, &members, checks));
         }
         (None, Some(kind), Some(name)) => {
             let subject = match facts.get(kinds::resource_of(kind).ok_or(SubjectError::UnknownKind)?, namespace, name) {
@@ -51,11 +53,11 @@ pub fn diagnose(input: &DiagnosisInput<'_>, request: &DiagnosisRequest) -> Resul
                 Lookup::Hidden => return Err(SubjectError::Forbidden),
             };
             let members = Grouping::new(facts, Some(namespace), usize::MAX).around(subject);
-            applications.push(check(facts, &network, &members, Checks::default()));
+            applications.push(check(facts, &network, &extensions, &members, Checks::default()));
         }
         (None, None, None) => {
             for members in grouping::all(facts, scope) {
-                applications.push(check(facts, &network, &members, Checks::default()));
+                applications.push(check(facts, &network, &extensions, &members, Checks::default()));
             }
             applications.retain(|one| !is_built_in(one) || one.state == ApplicationState::Broken);
         }
@@ -68,7 +70,13 @@ pub fn diagnose(input: &DiagnosisInput<'_>, request: &DiagnosisRequest) -> Resul
 }
 
 /// Checks causes before their effects, so that a later check can omit a symptom.
-fn check<'a>(facts: &Facts<'_>, network: &Network<'a>, members: &Members<'a>, mut checks: Checks) -> Application {
+fn check<'a>(
+    facts: &Facts<'_>,
+    network: &Network<'a>,
+    extensions: &ApiExtensions<'_>,
+    members: &Members<'a>,
+    mut checks: Checks,
+) -> Application {
     if let Some(error) = members.subject.and_then(|subject| subject.fault()) {
         checks.note(ApplicationState::Unknown, error.to_string());
         return checks.finish(members);
@@ -86,6 +94,7 @@ fn check<'a>(facts: &Facts<'_>, network: &Network<'a>, members: &Members<'a>, mu
     }
     network.check(members, &mut checks);
     autoscaler::check(facts, members, &mut checks);
+    extensions.check(members, &mut checks);
     checks.finish(members)
 }
 

@@ -4,12 +4,14 @@
 //! - `grouping` finds the objects of an application, `application` runs the checks, and `checks` collects the results.
 //! - `network` checks the links from the address to the port, with the counters in `traffic`.
 //! - `workload`, `pod`, `container`, `scheduling`, `claim` and `autoscaler` check the other links.
+//! - `extension` names the webhooks and aggregated APIs that are down, and their workloads.
 
 mod application;
 mod autoscaler;
 mod checks;
 mod claim;
 mod container;
+mod extension;
 mod facts;
 #[cfg(test)]
 mod fixture;

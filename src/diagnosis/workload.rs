@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::checks::{Advice, Checks, advise};
+use crate::extension::{FAILED_CALL, WEBHOOK_CURE, WEBHOOK_UNAVAILABLE};
 use crate::facts::{Facts, SHORT_GRACE, condition, created, pairs, time};
 use crate::kinds::reference;
 use crate::pod;
@@ -29,7 +30,7 @@ const REJECTION_ADVICE: &[Advice] = &[
     ("looking up service account", "ServiceAccountNotFound", "Create the ServiceAccount, or correct its name."),
     ("usage per|ratio per", "LimitRangeViolation", "Set requests and limits within the namespace's LimitRange."),
     ("priorityclass|runtimeclass", "ClassNotFound", "Create the class, or correct its name in the pod template."),
-    ("failed calling webhook", "WebhookUnavailable", "Repair the admission webhook's Service and pods."),
+    (FAILED_CALL, WEBHOOK_UNAVAILABLE, WEBHOOK_CURE),
     ("", "AdmissionDenied", "Correct the template, or the admission policy that rejects it."),
 ];
 
@@ -253,6 +254,9 @@ impl<'w> Workload<'w> {
 
     fn timeout(&self) -> Option<Defect> {
         let progress = condition(&self.body, "Progressing", "False")?;
+        if text(progress, "/reason") == "ReplicaSetCreateError" {
+            return Some(self.rejection("a ReplicaSet", text(progress, "/message")));
+        }
         let what = format!("makes no progress: {}", text(progress, "/message"));
         let cure = "Read the logs of the new pods, raise progressDeadlineSeconds, or roll back.";
         Some(self.fault(PathLink::Pod, "RolloutStalled", &what, cure))
