@@ -5,10 +5,14 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::{AsRawFd as _, IntoRawFd as _, RawFd};
 use std::path::Path;
 
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
+use nix::pty::{OpenptyResult, openpty};
 use nix::sched::{CloneFlags, setns};
+use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, fork};
 use serde_json::Value;
@@ -30,10 +34,29 @@ pub(crate) fn put_aside(mounts: &mut [Mount]) {
     }
 }
 
+/// Whether the container with this OCI spec has such a volume.
+pub(super) fn is_used(config: &Value) -> bool {
+    let mut mounts = config.get("mounts").and_then(Value::as_array).into_iter().flatten();
+    mounts.any(|one| one.get("destination").and_then(Value::as_str) == Some(ASIDE))
+}
+
+/// Gives this process, a session leader in the container, a new terminal, and sends its master to the socket `console`.
+///
+/// `libcontainer` accepts only a `/dev/ptmx` that is on devpts, and a host's is not. Its check protects code that still runs
+/// as root, so call this only with the container's own user and capabilities.
+pub(super) fn open_terminal(console: RawFd) -> nix::Result<()> {
+    let OpenptyResult { master, slave } = openpty(None, None)?;
+    let descriptors = [master.as_raw_fd()];
+    let control = [ControlMessage::ScmRights(&descriptors)];
+    sendmsg::<()>(console, &[io::IoSlice::new(b"ptmx")], &control, MsgFlags::empty(), None)?;
+    drop(master);
+    // SAFETY: the call takes over the descriptor, and replaces only the standard streams.
+    Errno::result(unsafe { nix::libc::login_tty(slave.into_raw_fd()) }).map(drop)
+}
+
 /// Mounts what was put aside, in the container of this process and configuration.
 pub(super) fn put_in_place(pid: i32, config: &Value) -> io::Result<()> {
-    let mut mounts = config.get("mounts").and_then(Value::as_array).into_iter().flatten();
-    if !mounts.any(|one| one.get("destination").and_then(Value::as_str) == Some(ASIDE)) {
+    if !is_used(config) {
         return Ok(());
     }
     let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?;

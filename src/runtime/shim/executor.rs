@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use libcontainer::oci_spec::runtime::Spec;
@@ -19,18 +20,24 @@ pub(super) const PREFIX: &str = "unable to start container process: ";
 pub(super) struct Program {
     report: RawFd,
     filter: Vec<sock_filter>,
+    console: Option<RawFd>,
 }
 
 impl Program {
     /// `report` must stay open until the container was started. An empty `filter` lets every system call through.
     pub(super) fn new(report: &OwnedFd, filter: Vec<sock_filter>) -> Self {
-        Self { report: report.as_raw_fd(), filter }
+        Self { report: report.as_raw_fd(), filter, console: None }
+    }
+
+    /// With a `console`, the process opens its own terminal and sends the master there. It must stay open like `report`.
+    pub(super) fn with_console(self, console: Option<&UnixStream>) -> Self {
+        Self { console: console.map(UnixStream::as_raw_fd), ..self }
     }
 }
 
 impl Executor for Program {
     fn exec(&self, spec: &Spec) -> Result<(), ExecutorError> {
-        let reason = match try_exec(spec, &self.filter) {
+        let reason = match try_exec(spec, &self.filter, self.console) {
             Ok(never) => match never {},
             Err(reason) => reason,
         };
@@ -47,7 +54,7 @@ impl Executor for Program {
     }
 }
 
-fn try_exec(spec: &Spec, filter: &[sock_filter]) -> Result<std::convert::Infallible, String> {
+fn try_exec(spec: &Spec, filter: &[sock_filter], console: Option<RawFd>) -> Result<std::convert::Infallible, String> {
     let (args, path) = command(spec)?;
     let name = args.first().map_or("", String::as_str);
     let program = find(name, &path)?;
@@ -56,6 +63,10 @@ fn try_exec(spec: &Spec, filter: &[sock_filter]) -> Result<std::convert::Infalli
     let words = args.iter().map(|arg| text(arg)).collect::<Result<Vec<_>, _>>()?;
     let env = environment(spec).iter().map(|entry| text(entry)).collect::<Result<Vec<_>, _>>()?;
     let path = text(&program.to_string_lossy())?;
+    if let Some(console) = console {
+        super::dev_volume::open_terminal(console)
+            .map_err(|error| format!("{PREFIX}open /dev/ptmx: {}", describe(error)))?;
+    }
     // The node turns huge pages off for itself and its children. Any earlier, each fork on the way here would clear some.
     nix::sys::prctl::set_thp_disable(false).map_err(|error| format!("{PREFIX}huge pages: {}", describe(error)))?;
     if let Some(label) = spec.process().as_ref().and_then(|process| process.selinux_label().as_ref()) {

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use libcontainer::container::builder::ContainerBuilder;
@@ -156,14 +156,17 @@ fn exec_here(exec: &Exec, stdio: Option<Stdio>) -> Result<Started, String> {
     let filter = seccomp(&config)?;
     let start: Start = read(&bundle, "start.json")?;
     give_pipes_to_user(stdio.as_ref(), &config, &start)?;
-    let process = write_process(exec, &bundle, config)?;
+    let opens_own_terminal = start.external.is_none() && super::dev_volume::is_used(&config);
+    let process = write_process(exec, &bundle, config, opens_own_terminal)?;
     if let Some(external) = &start.external {
         return exec_external(&external.program, exec, &process, stdio);
     }
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = exec.tty.then(|| Console::listen(&exec.container)).transpose()?;
-    let program = Program::new(&report, filter);
-    let builder = builder(&exec.container, stdio, console.as_ref())?.with_executor(program);
+    let connection = console.as_ref().filter(|_| opens_own_terminal).map(Console::connect).transpose()?;
+    let program = Program::new(&report, filter).with_console(connection.as_ref());
+    let runtime_console = console.as_ref().filter(|_| !opens_own_terminal);
+    let builder = builder(&exec.container, stdio, runtime_console)?.with_executor(program);
     // `libcontainer` joins every namespace of the container but this one: the command would be root of the machine.
     if let Some(users) = open_users(&start)? {
         userns::enter(&users).map_err(|error| format!("cannot enter the pod's user namespace: {error}"))?;
@@ -171,6 +174,8 @@ fn exec_here(exec: &Exec, stdio: Option<Stdio>) -> Result<Started, String> {
     let built = builder.as_tenant().with_process(Some(&process)).with_detach(true).build();
     let _ = fs::remove_file(&process);
     let pid = built.map_err(|error| explain(&error))?.as_raw();
+    // Otherwise `accept` would wait forever for a process that was killed.
+    drop(connection);
     drop(report);
     match read_reason(reason) {
         Some(reason) => Err(reason),
@@ -297,8 +302,11 @@ fn make_in_image(bundle: &Path, directory: &str, users: Option<&File>) -> Result
 }
 
 /// The process description of an exec: the container's own, with another command.
-fn write_process(exec: &Exec, bundle: &Path, config: Value) -> Result<PathBuf, String> {
-    let process = process_of_exec(config, &exec.command, exec.tty).ok_or("no process")?;
+fn write_process(exec: &Exec, bundle: &Path, config: Value, opens_own_terminal: bool) -> Result<PathBuf, String> {
+    let mut process = process_of_exec(config, &exec.command, exec.tty).ok_or("no process")?;
+    if opens_own_terminal && let Some(terminal) = process.get_mut("terminal") {
+        *terminal = Value::Bool(false);
+    }
     let path = bundle.join(format!("exec-{}.json", std::process::id()));
     let bytes = serde_json::to_vec(&process).map_err(|error| error.to_string())?;
     fs::write(&path, bytes).map_err(|error| error.to_string())?;
@@ -344,6 +352,11 @@ impl Console {
         let relative = Path::new(container).join(&name);
         let listener = UnixListener::bind(relative).map_err(|error| format!("terminal socket: {error}"))?;
         Ok(Self { listener, path })
+    }
+
+    fn connect(&self) -> Result<UnixStream, String> {
+        let stream = self.listener.local_addr().and_then(|address| UnixStream::connect_addr(&address));
+        stream.map_err(|error| format!("terminal socket: {error}"))
     }
 
     fn accept(self) -> Result<OwnedFd, String> {
