@@ -11,7 +11,7 @@ use super::{kubectl, none_left, says};
 use shoal::plan::storage::attachment::sha256;
 
 const PLUGINS: &str = "/var/lib/kubelet/plugins/kubernetes.io/csi";
-const VOLUME: &str = "---
+pub const VOLUME: &str = "---
 {apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: csi.test}, spec: {attachRequired: false}}
 ---
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: pv}, spec: {storageClassName: csi,
@@ -22,7 +22,7 @@ const VOLUME: &str = "---
 ";
 
 /// The distinct values of one field in all calls of a method.
-fn paths(driver: &Driver, method: &str, field: u64) -> BTreeSet<String> {
+pub fn paths(driver: &Driver, method: &str, field: u64) -> BTreeSet<String> {
     driver.calls(method).iter().map(|call| call.text(field)).collect()
 }
 
@@ -51,7 +51,7 @@ pub fn check_kubelet_paths(api: &Machine, node: &Machine, driver: &Driver, pod: 
 }
 
 /// Creates a pod that uses the volume, and returns its UID.
-fn create_pod(node: &Machine, name: &str) -> String {
+pub fn create_pod(node: &Machine, name: &str) -> String {
     node.apply(&format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1,
           volumes: [{{name: data, persistentVolumeClaim: {{claimName: data}}}}], containers: [{{name: main,
