@@ -10,6 +10,8 @@ mod autoscaling;
 mod backups;
 mod certificates;
 mod cloud;
+#[cfg(test)]
+mod cni;
 pub mod csi;
 mod cuts;
 mod damage;
