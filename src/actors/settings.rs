@@ -51,6 +51,8 @@ pub struct NodeSettings {
     pub containerd_socket: PathBuf,
     /// The CRI runtime.
     pub cri: shoal_runtime::cri::CriSettings,
+    /// Chained CNI plugins.
+    pub cni: shoal_runtime::network::chain::CniSettings,
     /// RuntimeClass handlers and SELinux.
     pub sandboxes: shoal_runtime::assignment::SandboxSettings,
     /// DNS domain of the cluster.

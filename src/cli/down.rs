@@ -24,6 +24,7 @@ use shoal_actors::node::member_check::reset;
 use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_runtime::logs::var_log::VarLog;
 use shoal_runtime::network::bridge::BridgeNetwork;
+use shoal_runtime::network::chain::ChainedNetwork;
 use shoal_runtime::{ContainerRuntime, cgroup, mounts, volume};
 use shoal_world::World;
 use shoal_world::clock::{Clock as _, SystemClock};
@@ -163,6 +164,12 @@ pub async fn end_all(settings: &NodeSettings, remove_images: bool) -> Result<(),
     // Before the Service rules go: an address without rules would swallow its traffic.
     let addresses = platform::release_addresses(settings).await;
     let sandboxes = end_sandboxes(settings, remove_images).await;
+    // If a pod may still run, its addresses stay reserved until the next attempt or start.
+    if sandboxes.is_ok() {
+        for failure in ChainedNetwork::release_all(&settings.cni, &settings.data, &settings.run).await {
+            eprintln!("warning: {failure}");
+        }
+    }
     let network = BridgeNetwork::destroy(&platform::network_options(settings, settings.network.own_pod_cidr())).await;
     let mounts =
         unmount_own(settings).map_err(|error| Failure::new(format!("failed to remove the node's mounts: {error}")));

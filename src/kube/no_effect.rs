@@ -27,7 +27,8 @@ const POD_METADATA: &[Rule] = &[
     ("annotations/kubernetes.io~ingress-bandwidth", any, NO_BANDWIDTH_LIMIT),
     ("annotations/kubernetes.io~egress-bandwidth", any, NO_BANDWIDTH_LIMIT),
 ];
-const NO_BANDWIDTH_LIMIT: &str = "the built-in pod network does not limit bandwidth and ignores this annotation";
+const NO_BANDWIDTH_LIMIT: &str =
+    "has an effect only on nodes that run the CNI plugin `bandwidth` (setting `cni.enabled`)";
 
 /// Of kinds without a pod template; the path begins at the object.
 const OTHERS: &[(ResourceId, &[Rule])] = &[(

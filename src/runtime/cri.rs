@@ -329,6 +329,10 @@ impl ContainerRuntime for CriRuntime {
         if reported.is_empty() { vec![plain] } else { reported }
     }
 
+    fn creates_network_namespaces(&self) -> bool {
+        true
+    }
+
     fn use_network(&self, network: Arc<dyn PodNetwork>) {
         self.network.get_or_init(|| network);
         // `version` repeats this, and reports a failure.

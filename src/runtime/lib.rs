@@ -91,6 +91,11 @@ pub trait ContainerRuntime: Send + Sync + 'static {
         format!("{}://{id}", self.name())
     }
 
+    /// Whether each sandbox gets a new network namespace, which the runtime passes to [`PodNetwork::move_to`].
+    fn creates_network_namespaces(&self) -> bool {
+        false
+    }
+
     /// Passes the pod network to a runtime that creates network namespaces itself. A node calls it once, at its start.
     fn use_network(&self, _network: std::sync::Arc<dyn PodNetwork>) {}
 

@@ -3,6 +3,7 @@
 
 pub mod balancer;
 pub mod bridge;
+pub mod chain;
 pub mod firewall;
 pub mod host_ranges;
 mod ipam;
@@ -18,6 +19,7 @@ mod source_check;
 mod sysctl;
 pub mod wireguard;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -39,6 +41,11 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// # Errors
     /// Where no address is free, a host port is taken, or the kernel refuses.
     async fn attach(&self, pod: &PodAttachment) -> Result<PodAddresses, Error>;
+
+    /// Runs the CNI plugins of an attached pod that has no running sandbox. Returns warnings about their configuration.
+    async fn prepare_sandbox(&self, _request: &SandboxNetworkRequest<'_>) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
+    }
 
     /// Moves an attached pod's interface into `namespace`, which a CRI runtime has created. Returns the pod's addresses
     /// with their prefix lengths.
@@ -98,6 +105,19 @@ pub struct PodAttachment {
     pub host_users: bool,
     /// Ports of the node that lead to the pod.
     pub host_ports: Vec<HostPort>,
+}
+
+/// A pod whose sandbox is about to be created.
+#[derive(Debug, Clone)]
+pub struct SandboxNetworkRequest<'a> {
+    pub uid: &'a str,
+    pub namespace: &'a str,
+    pub name: &'a str,
+    pub annotations: &'a BTreeMap<String, String>,
+    pub host_ports: Vec<HostPort>,
+    pub host_network: bool,
+    /// If true, the plugins run later, in [`PodNetwork::move_to`].
+    pub runtime_creates_namespace: bool,
 }
 
 /// A port of the node that leads to a port of a pod.

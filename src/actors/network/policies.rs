@@ -24,7 +24,7 @@ use shoal_plan::net::policies::peers::PodDirectory;
 use shoal_plan::net::policies::{self, PolicyScope, PolicyTable};
 use shoal_plan::{Follows, Snapshot};
 use shoal_runtime::network::policies::PolicyRules;
-use shoal_runtime::network::{PodAttachment, path_test};
+use shoal_runtime::network::{PodAttachment, SandboxNetworkRequest, path_test};
 use shoal_runtime::{Error, PodAddresses, PodNetwork};
 use shoal_view::{ObjectCache, Subscription};
 
@@ -205,6 +205,10 @@ impl PodNetwork for GuardedNetwork {
             guards.policies.protect(&pod.pod_uid, &attached.ips).await?;
         }
         Ok(attached)
+    }
+
+    async fn prepare_sandbox(&self, request: &SandboxNetworkRequest<'_>) -> Result<Vec<String>, Error> {
+        self.inner.prepare_sandbox(request).await
     }
 
     async fn leave_services(&self, pod_uid: &str) {

@@ -18,6 +18,7 @@ const OWN_ENTRIES: &[&str] = &[
     "agent.revision",
     "audit",
     "cluster-settings.json",
+    "cni",
     "contacts.json",
     "container-logs",
     "controller-crash",

@@ -28,6 +28,7 @@ impl Settings {
             runtime: RuntimeKind::Auto,
             containerd_socket: PathBuf::new(),
             cri: Default::default(),
+            cni: Default::default(),
             sandboxes: Default::default(),
             cluster_domain: String::new(),
             network: blank_network(),

@@ -4,6 +4,7 @@ mod api;
 mod audit;
 mod auth_webhooks;
 mod backup_schedule;
+mod cni;
 mod cri;
 mod dashboard;
 mod deleted_logs;
@@ -57,6 +58,7 @@ pub fn all() -> impl Iterator<Item = &'static Setting> {
         .chain(registration::SETTINGS)
         .chain(runtime_handlers::SETTINGS)
         .chain(cri::SETTINGS)
+        .chain(cni::SETTINGS)
         .chain(manifests::SETTINGS)
         .chain(static_pods::SETTINGS)
         .chain(history::SETTINGS)

@@ -5,6 +5,7 @@
 //! the node to them, `repair` puts right what others do to it, `adopt` takes over running pods.
 
 mod adopt;
+pub(super) mod plugins;
 mod ports;
 pub(crate) mod relocate;
 mod repair;

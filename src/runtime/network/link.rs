@@ -18,7 +18,7 @@ use crate::Error;
 use shoal_node::net::routes::{Mac, mac};
 
 /// The pod's interface inside.
-const INSIDE: &str = "eth0";
+pub(super) const INSIDE: &str = "eth0";
 const EEXIST: i32 = nix::libc::EEXIST;
 const ENODEV: i32 = nix::libc::ENODEV;
 const EADDRNOTAVAIL: i32 = nix::libc::EADDRNOTAVAIL;
@@ -108,12 +108,16 @@ pub async fn join(host: &Handle, pod: &Handle, pair: &Pair) -> Result<(), Error>
     let up = LinkUnspec::new_with_index(index).up().build();
     pod.link().set(up).execute().await.map_err(|error| failed("bring up", INSIDE, &error))?;
     for (address, range) in pair.addresses.iter().zip(pair.pods.iter()) {
-        // IPv6 has no counterpart of proxy ARP for isolated ports: a pod's only neighbour is its gateway.
-        let prefix = if address.is_ipv4() { range.prefix() } else { Cidr::single(*address).prefix() };
-        give_address(pod, INSIDE, index, *address, prefix).await?;
+        give_address(pod, INSIDE, index, *address, pod_prefix(*address, range)).await?;
         default_route(pod, index, gateway(range)?).await?;
     }
     Ok(())
+}
+
+/// The prefix length of an address on the pod's interface.
+pub(super) fn pod_prefix(address: IpAddr, range: Cidr) -> u8 {
+    // IPv6 has no counterpart of proxy ARP for isolated ports: a pod's only neighbour is its gateway.
+    if address.is_ipv4() { range.prefix() } else { Cidr::single(address).prefix() }
 }
 
 /// A port of the bridge needs no IPv6 address, whose duplicate detection and multicast reports would cost CPU time. Call it

@@ -176,6 +176,6 @@ fn link_local([a, b, c, d, e, f]: Mac) -> Ipv6Addr {
     Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, a ^ 2, b, c, 0xff, 0xfe, d, e, f])
 }
 
-fn hex(mac: Mac, separator: &str) -> String {
+pub(super) fn hex(mac: Mac, separator: &str) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(separator)
 }

@@ -44,6 +44,7 @@ pub fn blank() -> NodeSettings {
         runtime: RuntimeKind::Auto,
         containerd_socket: PathBuf::new(),
         cri: Default::default(),
+        cni: Default::default(),
         sandboxes: Default::default(),
         cluster_domain: String::new(),
         network: blank_network(),

@@ -31,6 +31,7 @@ use shoal_runtime::logs::archive::LogArchive;
 use shoal_runtime::logs::archive::source::ArchivedLogFiles;
 use shoal_runtime::network::balancer::{BalancerAddresses, LinkAddresses};
 use shoal_runtime::network::bridge::{ApiAddress, BridgeNetwork, NetworkOptions};
+use shoal_runtime::network::chain::ChainedNetwork;
 use shoal_runtime::network::policies::{KernelPolicies, PolicyRules};
 use shoal_runtime::network::routes::{KernelRoutes, PodRoutes};
 use shoal_runtime::network::services::{KernelServices, ServiceRules};
@@ -107,6 +108,7 @@ pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &Wo
     let balancer = balancer.recorded_in(&settings.run);
     let network = BridgeNetwork::start(options.clone()).await?;
     let dns = edge_process::dns_sockets(&settings.run, network.gateway()).await?;
+    let network = ChainedNetwork::start(network, settings.cni.clone(), &settings.data, &settings.run);
     let network: Arc<dyn PodNetwork> = Arc::new(network);
     // Before the runtime, which may wait for a pod that this thaws.
     let volumes = Arc::new(DiskVolumes::shared(settings.data.join("pods"), copy_settings(settings))?);

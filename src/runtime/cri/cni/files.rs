@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::network::chain::config::is_run_by_node;
+
 const CONFIG: &str = "10-shoal.conflist";
 const PLUGIN: &str = "shoal-cni";
 const LOOPBACK: &str = "loopback";
@@ -32,10 +34,17 @@ impl CniFiles {
         let conflicts = |name: &&String| !is_installed || name.as_str() < CONFIG;
         let foreign = self.foreign_configs()?;
         let Some(name) = foreign.iter().find(conflicts) else { return Ok(()) };
+        let path = self.config_dir.join(name);
+        if is_run_by_node(&path) {
+            return Err(format!(
+                "the CRI runtime would use {}; give it a name that sorts after {CONFIG}",
+                path.display()
+            ));
+        }
         Err(format!(
             "another CNI configuration exists at {}; move it away, or give the CRI runtime a directory of its own and \
              set `cri.cni_config_dir` to it",
-            self.config_dir.join(name).display()
+            path.display()
         ))
     }
 
@@ -50,6 +59,8 @@ impl CniFiles {
         };
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
         let mut names: Vec<_> = names.filter(is_config).filter(|name| name != CONFIG || !self.is_installed()).collect();
+        // The runtime never reaches a later file, so chained plugins can share the directory.
+        names.retain(|name| name.as_str() <= CONFIG || !is_run_by_node(&self.config_dir.join(name)));
         names.sort();
         Ok(names)
     }
@@ -125,6 +136,17 @@ mod tests {
         fs::create_dir_all(&config_dir).unwrap();
         fs::create_dir_all(&plugin_dir).unwrap();
         CniFiles { config_dir, plugin_dir, binary: "/usr/bin/shoal".into(), run: run.into() }
+    }
+
+    #[test]
+    fn cni_installation_accepts_later_files_of_chained_plugins() {
+        let root = tempfile::tempdir().unwrap();
+        let own = files(root.path(), "/run/a");
+        let chained = r#"{"plugins":[{"type":"bandwidth"}]}"#;
+        fs::write(own.config_dir.join("20-limits.conflist"), chained).unwrap();
+        own.install().unwrap();
+        fs::write(own.config_dir.join("05-limits.conflist"), chained).unwrap();
+        assert!(own.install().unwrap_err().contains("sorts after"));
     }
 
     #[test]

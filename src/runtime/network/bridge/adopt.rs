@@ -35,7 +35,11 @@ pub(super) async fn settle_mtu(host: &Handle, options: &NetworkOptions, ipam: &I
     let mtu = pod_mtu::for_pods(link_mtu, largest, options.pod_cidr, may_tunnel);
     for (uid, outside) in running.into_iter().filter(|(_, outside)| link::mtu(outside) > mtu) {
         let (pin, index, peer) = (network_pin(ipam, &uid)?, outside.header.index, link::peer_index(&outside));
-        let inside = in_pod(pin, move |pod| async move { link::set_mtu(&pod, peer, mtu).await });
+        let inside = in_pod(pin, move |pod| async move {
+            // A CNI plugin may have set a lower one.
+            let current = link::mtu(&link::at(&pod, peer).await?);
+            link::set_mtu(&pod, peer, mtu.min(current)).await
+        });
         if let Err(error) = async { inside.await.and(link::set_mtu(host, index, mtu).await) }.await {
             tracing::warn!(uid, %error, mtu, "failed to lower the MTU of a running pod");
         }
@@ -96,12 +100,12 @@ async fn record_mac(host: &Handle, options: &NetworkOptions, ipam: &mut Ipam, ui
     ipam.update(uid, Allocation { mac: Some(found), ..record })
 }
 
-fn network_pin(ipam: &Ipam, uid: &str) -> Result<PathBuf, Error> {
+pub(super) fn network_pin(ipam: &Ipam, uid: &str) -> Result<PathBuf, Error> {
     Ok(netns::pin_path(&ipam.dir(uid)?, NamespaceKind::Net))
 }
 
 /// Runs `job` with a netlink socket in the network namespace at `pin`.
-async fn in_pod<T: Send + 'static, F: Future<Output = Result<T, Error>>>(
+pub(super) async fn in_pod<T: Send + 'static, F: Future<Output = Result<T, Error>>>(
     pin: PathBuf,
     job: impl FnOnce(Handle) -> F + Send + 'static,
 ) -> Result<T, Error> {

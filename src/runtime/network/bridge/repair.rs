@@ -79,7 +79,7 @@ impl BridgeNetwork {
 }
 
 /// Runs on a thread of its own.
-fn rejoin(namespace: &Path, pair: &link::Pair) -> Result<(), Error> {
+pub(super) fn rejoin(namespace: &Path, pair: &link::Pair) -> Result<(), Error> {
     on_this_thread(async {
         let host = link::connect()?;
         netns::enter(namespace)?;
