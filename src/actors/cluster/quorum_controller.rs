@@ -18,6 +18,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 pub use self::leader_state::LeaderState;
+use self::leader_state::PlacementInputs;
 use super::cluster_config::{ClusterConfig, LEAVING};
 use crate::control::report::ActorReport;
 use shoal_fault::fault;
@@ -41,7 +42,7 @@ use shoal_world::World;
 
 /// How often a voter looks, beside every change of the members.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The same for others, who only watch whether they have become voters.
+/// The same for others, who only watch whether they have become voters, and for the only node of a cluster.
 const LOOK_IDLE: Duration = Duration::from_secs(1);
 /// Bound on one look: a write may wait for a quorum that is not there.
 const LOOK_WITHIN: Duration = Duration::from_secs(10);
@@ -308,8 +309,16 @@ impl QuorumController {
             leads: one.leads,
         };
         let homes: Vec<ControlNode> = voters.map(home).collect();
-        let placed = placement::read(&self.cache.snapshot());
-        let moves = placement::next(&self.actors, &placed, &homes);
+        let snapshot = self.cache.snapshot();
+        let inputs = PlacementInputs::of(&snapshot, homes);
+        let is_settled = self.leader_state.lock().settled.as_ref() == Some(&inputs);
+        if is_settled && snapshot.revision() >= self.store.revision() {
+            return Ok(());
+        }
+        let placed = placement::read(&snapshot);
+        drop(snapshot);
+        let moves = placement::next(&self.actors, &placed, &inputs.homes);
+        self.leader_state.lock().settled = moves.is_empty().then_some(inputs);
         if !moves.is_empty() {
             self.make_room().await?;
         }

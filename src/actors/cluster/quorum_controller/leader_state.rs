@@ -7,7 +7,11 @@ use tokio::time::Instant;
 use super::key_failures::KeyFailures;
 use crate::cluster::key_tenure::KeyTenure;
 use crate::cluster::link_survey::LinkSurvey;
+use shoal_kube::resource::id;
 use shoal_mesh::identity::HeldKeys;
+use shoal_model::Revision;
+use shoal_plan::Snapshot;
+use shoal_plan::cluster::placement::{self, ControlNode};
 
 /// What a leader knows beyond the log.
 #[derive(Debug, Default)]
@@ -26,6 +30,26 @@ pub struct LeaderState {
     pub(super) survey: LinkSurvey,
     /// Until when this node keeps the authority's key, while it does not lead.
     pub(super) tenure: KeyTenure,
+    /// The inputs of the last placement, if it needed no move.
+    pub(super) settled: Option<PlacementInputs>,
+}
+
+/// Everything that the placement of control actors depends on. A comparison costs less than decoding the Leases.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct PlacementInputs {
+    pub homes: Vec<ControlNode>,
+    leases: Vec<Revision>,
+    unreadable: Vec<Revision>,
+}
+
+impl PlacementInputs {
+    pub fn of(snapshot: &Snapshot, homes: Vec<ControlNode>) -> Self {
+        Self {
+            homes,
+            leases: snapshot.list(id::LEASES, Some(placement::NAMESPACE)).map(|lease| lease.revision).collect(),
+            unreadable: snapshot.unreadable().map(|object| object.revision).collect(),
+        }
+    }
 }
 
 impl LeaderState {

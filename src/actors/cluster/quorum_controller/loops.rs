@@ -58,7 +58,11 @@ impl QuorumController {
                 Err(_) => tracing::warn!("reconciling the voters timed out; retrying"),
             }
             reconciled.notify_one();
-            let wait = if self.store.role() == ReplicaRole::Learner { LOOK_IDLE } else { LOOK_EVERY };
+            // A single node has no failover to prepare, and a joining node changes the view.
+            let members = view.borrow().members.len();
+            let is_settled = self.leader_state.lock().settled.is_some();
+            let is_alone = members == 1 && is_settled && self.store.members().len() == 1;
+            let wait = if is_alone || self.store.role() == ReplicaRole::Learner { LOOK_IDLE } else { LOOK_EVERY };
             tokio::select! {
                 biased;
                 changed = view.changed() => changed.map_err(|_| "the mesh has stopped")?,
