@@ -60,6 +60,9 @@ impl OidcUsers {
     pub async fn judge(&self, token: &str) -> Option<Result<Identity, String>> {
         let trusted = self.trusted.read().clone()?;
         let (issuers, clock) = &*trusted;
+        if issuers.is_empty() {
+            return None;
+        }
         let said = claims(token).ok()?;
         let issuer = issuers.iter().find(|issuer| issuer.settings.issuer == text(&said, "/iss"))?;
         Some(judge(issuer, token, &said, clock.now()).await)
