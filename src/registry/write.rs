@@ -5,6 +5,7 @@
 //! - `subject` is the object that request admission sees.
 //! - `rules` evaluates the validation rules of a custom resource.
 //! - `versions` tracks field managers across the versions of a custom resource.
+//! - `yielding` keeps sleep and automatic rollbacks from causing apply conflicts.
 //! - `retry` repeats an attempt that lost a race, and `queue` orders the writes to one key so that few do.
 //! - `history` adds the entry of the undo history to the transaction.
 //! - `compare` detects no-ops, and `scale` maps between a workload and its `Scale`.
@@ -21,3 +22,4 @@ pub(crate) mod subject;
 #[cfg(test)]
 mod tests;
 mod versions;
+mod yielding;

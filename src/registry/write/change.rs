@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::compare::normalize_numbers;
-use super::scale;
+use super::{scale, yielding};
 use crate::body_type::{check_object, not_strategic};
 use crate::errors::MODIFIED;
 use crate::options::{PatchKind, WriteOptions};
@@ -165,7 +165,7 @@ impl Change<'_> {
                 normalize_numbers(row, &mut config);
                 managed::apply(row, Some(old), &config, writer, options.force)?
             }
-            Self::Apply(config) => managed::apply(row, Some(old), config, writer, options.force)?,
+            Self::Apply(config) => yielding::apply(row, old, config, writer, options.force)?,
             Self::ApplyScale(config) => {
                 let mut workload = managed::apply_scale(row, old, config, writer, options.force)?;
                 scale::set_preconditions(&mut workload, config);
