@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::resources::text;
 use shoal_model::CollectTree as _;
 
 /// The field that identifies the items of a list, such as containers, variables and volumes. Other lists are atomic.
@@ -13,6 +14,18 @@ const ITEM_KEY: &str = "name";
 const MAX_PATH_BYTES: usize = 512;
 /// Stands for a value of a Secret.
 const HIDDEN: &str = "(hidden)";
+/// Annotations that tools maintain, and requests for one reconciliation. Reverting a request would only send another.
+const IGNORED_ANNOTATIONS: [&str; 9] = [
+    "kubectl.kubernetes.io/last-applied-configuration",
+    "deployment.kubernetes.io/revision",
+    "argocd.argoproj.io/application-set-refresh",
+    "argocd.argoproj.io/hydrate",
+    "argocd.argoproj.io/refresh",
+    "notified.notifications.argoproj.io",
+    "reconcile.fluxcd.io/forceAt",
+    "reconcile.fluxcd.io/requestedAt",
+    "reconcile.fluxcd.io/resetAt",
+];
 
 /// Two sparse copies of an object. A field that is in neither did not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +60,9 @@ pub struct Reverted {
 #[derive(Clone, Copy)]
 enum Level {
     Root,
+    /// The root of an Argo CD Application. Its controller sets and removes `operation` for each sync, so reverting that
+    /// field would sync and prune to an earlier commit.
+    Application,
     Metadata,
     Annotations,
     Other,
@@ -57,7 +73,10 @@ type Side<'a> = Option<&'a Value>;
 impl Edit {
     /// Returns `None` if only the status or bookkeeping differs.
     pub fn between(old: &Value, new: &Value) -> Option<Self> {
-        let (before, after) = prune_maps(Level::Root, Some(old), Some(new))?;
+        let is_application =
+            text(new, "/kind") == "Application" && text(new, "/apiVersion").starts_with("argoproj.io/");
+        let root = if is_application { Level::Application } else { Level::Root };
+        let (before, after) = prune_maps(root, Some(old), Some(new))?;
         Some(Self { before, after })
     }
 
@@ -93,10 +112,9 @@ impl Level {
         match (self, field) {
             (Self::Root, "status" | "apiVersion" | "kind")
             | (Self::Metadata, "resourceVersion" | "generation" | "managedFields")
-            | (
-                Self::Annotations,
-                "kubectl.kubernetes.io/last-applied-configuration" | "deployment.kubernetes.io/revision",
-            ) => None,
+            | (Self::Application, "operation") => None,
+            (Self::Application, _) => Self::Root.of(field),
+            (Self::Annotations, _) if IGNORED_ANNOTATIONS.contains(&field) => None,
             (Self::Root, "metadata") => Some(Self::Metadata),
             (Self::Metadata, "annotations") => Some(Self::Annotations),
             _ => Some(Self::Other),

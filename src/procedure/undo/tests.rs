@@ -126,6 +126,26 @@ fn undo_reverts_one_edit_and_keeps_later_ones() {
 }
 
 #[test]
+fn undo_edit_omits_gitops_sync_requests() {
+    let annotated = |name: &str| json!({ "annotations": { name: "1" } });
+    for (group, field, value, is_recorded) in [
+        ("argoproj.io", "operation", json!({ "sync": { "prune": true } }), false),
+        ("argoproj.io", "status", json!({ "health": {} }), false),
+        ("argoproj.io", "metadata", annotated("argocd.argoproj.io/refresh"), false),
+        ("argoproj.io", "metadata", annotated("argocd.argoproj.io/skip-reconcile"), true),
+        ("argoproj.io", "spec", json!({ "project": "shop" }), true),
+        ("example.com", "operation", json!("add"), true),
+        ("example.com", "metadata", annotated("reconcile.fluxcd.io/requestedAt"), false),
+    ] {
+        let old = json!({ "apiVersion": format!("{group}/v1"), "kind": "Application", "metadata": {} });
+        let mut new = old.clone();
+        new[field] = value;
+        assert_eq!(Edit::between(&old, &new).is_some(), is_recorded, "{new}");
+        assert_eq!(Edit::between(&new, &old).is_some(), is_recorded, "{new}");
+    }
+}
+
+#[test]
 fn undo_edit_omits_status_and_bookkeeping_and_hides_secrets() {
     let applied = json!({ "kubectl.kubernetes.io/last-applied-configuration": "hunter2" });
     let old = json!({ "metadata": { "resourceVersion": "1" }, "data": { "a": "hunter1" }, "status": 1 });
