@@ -11,6 +11,7 @@ mod image_volumes;
 mod images;
 mod lost_mounts;
 pub mod message;
+mod network;
 mod perform;
 mod pod_level;
 mod pushed_image;

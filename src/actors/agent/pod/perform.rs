@@ -112,6 +112,7 @@ async fn create_sandbox(site: &PodContext) -> Result<(), Error> {
     super::report::tell(site, Vec::from_iter(spec::selinux::warning(&*site.parts.runtime, &site.pod))).await;
     let mut sandbox = super::pod_level::limit_sandbox(site, spec::sandbox(site)?).await?;
     sandbox.handler = spec::class::handler(&*site.parts.objects, &site.pod)?;
+    super::network::prepare_sandbox(site).await?;
     site.parts.runtime.create_sandbox(&sandbox).await
 }
 
