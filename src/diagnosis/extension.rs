@@ -23,6 +23,8 @@ pub(crate) const SOURCES: [ResourceId; 4] = [MUTATING, VALIDATING, id::API_SERVI
 pub(crate) const FAILED_CALL: &str = "failed calling webhook";
 pub(crate) const WEBHOOK_UNAVAILABLE: &str = "WebhookUnavailable";
 pub(crate) const WEBHOOK_CURE: &str = "Repair the admission webhook's Service and pods.";
+const LOCKOUT_CURE: &str = "The webhook blocks its own pods. Exclude their namespace with its namespaceSelector, or run \
+    `shoal admission bypass --for 10m`, during which the pods of all workloads skip failing webhooks.";
 /// Controllers retry a rejected write, so an older event is about a failure that has ended.
 const MAX_EVENT_AGE: Duration = Duration::from_mins(10);
 /// Maximum number of extensions in the evidence of one fault.
@@ -70,7 +72,7 @@ impl<'a> ApiExtensions<'a> {
             checks.report(fault);
         }
         for fault in &mut checks.faults {
-            self.name_server(fault);
+            self.name_server(members, fault);
         }
         // A server that is still starting has no fault.
         if matches!(checks.state(), ApplicationState::Broken | ApplicationState::Asleep) {
@@ -81,7 +83,7 @@ impl<'a> ApiExtensions<'a> {
     }
 
     /// If an extension causes `fault`, adds its Service and its workload.
-    fn name_server(&self, fault: &mut Defect) {
+    fn name_server(&self, members: &Members<'_>, fault: &mut Defect) {
         let Some(extension) = self.all().iter().find(|one| fault.message.contains(&one.symptom)) else { return };
         let ObjectKey { namespace, name, .. } = &extension.service;
         fault.evidence.push(format!("Service {namespace}/{name} serves the {}.", extension.title));
@@ -98,7 +100,12 @@ impl<'a> ApiExtensions<'a> {
                     fault.evidence.push(format!("{kind} {namespace}/{name} has no ready pod."));
                 }
                 let command = format!("shoal why -n {namespace} {}/{name}", kind.to_lowercase());
-                fault.cure = format!("Repair {kind} {namespace}/{name}. `{command}` checks it.");
+                let is_own = members.workloads.iter().any(|workload| workload.key == server.key);
+                fault.cure = if is_own && fault.link == PathLink::Admission {
+                    LOCKOUT_CURE.into()
+                } else {
+                    format!("Repair {kind} {namespace}/{name}. `{command}` checks it.")
+                };
             }
         }
     }

@@ -75,7 +75,6 @@ kyverno_outage() {
   kyverno_widen_webhook
   kyverno_controllers_continue
   prints '^1$' kubectl get -n guarded-2 deployment/web -o 'jsonpath={.status.replicas}'
-  prints 'failed calling webhook "own' kyverno_try_pod kyverno
 
   kubectl delete quota -n kyverno outage
   eventually '^1$' kubectl get deployments "${kyverno_admission[@]}" -o 'jsonpath={.items[0].status.readyReplicas}'
@@ -85,7 +84,7 @@ kyverno_outage() {
   shoal_client why -n guarded-2 deployment/web
 }
 
-# Sends Kyverno what a careless configuration would: its own pods, and the nodes, endpoints and statuses of the cluster.
+# Sends Kyverno what a careless configuration would: the nodes, endpoints and statuses of the cluster.
 kyverno_widen_webhook() {
   kubectl get validatingwebhookconfiguration kyverno-resource-validating-webhook-cfg -o json | jq '
     (.webhooks[] | select(.name == "validate.kyverno.svc-fail") | {clientConfig, sideEffects, admissionReviewVersions}) as $base |
@@ -94,7 +93,7 @@ kyverno_widen_webhook() {
       namespaceSelector: {matchExpressions: [{key: "kubernetes.io/metadata.name", operator: "In", values: $namespaces}]},
       rules: [{apiGroups: ["*"], apiVersions: ["*"], operations: ["CREATE", "UPDATE"], resources: $resources}]};
     {apiVersion, kind, metadata: {name: "widened"}, webhooks: [
-      hook("own"; ["kyverno"]; ["pods", "pods/binding", "endpointslices", "*/status"]),
+      hook("own"; ["kyverno"]; ["endpointslices", "*/status"]),
       hook("cluster"; ["unguarded", "kube-node-lease"]; ["nodes", "leases", "endpointslices", "*/status", "*/finalize"])]}' |
     kubectl create -f -
 }

@@ -83,6 +83,15 @@ fn extension_that_blocks_an_application_is_named_with_its_workload() {
 }
 
 #[test]
+fn extension_that_blocks_its_own_pods_advises_the_bypass() {
+    let mut server = rejected();
+    server["spec"]["template"] = json!({ "metadata": { "labels": { "app": "web" } } });
+    let service = object("Service", "web", json!({ "selector": { "app": "web" }, "ports": [{ "port": 443 }] }));
+    let fault = fault_of("web", vec![server, service, webhook("web", "Fail")], &[]).unwrap();
+    assert!(fault.cure.contains("shoal admission bypass"), "{fault:#?}");
+}
+
+#[test]
 fn extension_failure_in_an_old_event_is_no_fault() {
     let objects = vec![object("Deployment", "web", json!({ "replicas": 1 })), event("Deployment", 601)];
     assert_eq!(fault_of("web", objects, &[]), None);

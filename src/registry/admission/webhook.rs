@@ -3,12 +3,10 @@
 //! - `config` compiles a webhook and remembers its last failure.
 //! - `call` sends one `AdmissionReview` and applies the failure policy.
 //! - `dispatch` selects the webhooks of a request, converts the objects and applies patches.
-//! - `own_pods` keeps a webhook that is down from blocking its own recovery.
 
 mod call;
 mod config;
 mod dispatch;
-mod own_pods;
 
 use std::sync::Arc;
 

@@ -27,8 +27,6 @@ pub(super) struct WebhookCall<'a> {
     pub webhook: &'a Webhook,
     pub request: &'a AdmissionRequest<'a>,
     pub enforcement: &'a Enforcement,
-    /// Whether the webhook is down and needs this write to come back.
-    pub is_recovery: bool,
     /// 1 if the webhook is reinvoked, and otherwise 0.
     pub round: u8,
     /// The webhook's position, for audit annotations.
@@ -157,7 +155,7 @@ impl WebhookCall<'_> {
     }
 
     fn fails_open(&self) -> bool {
-        self.webhook.ignores_failures || self.is_recovery || *self.enforcement != Enforcement::Full
+        self.webhook.ignores_failures || *self.enforcement != Enforcement::Full
     }
 
     fn timeout(&self) -> Duration {

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::call::WebhookCall;
 use super::config::Webhook;
-use super::own_pods;
 use crate::admission::exemption::{Enforcement, report_bypass};
 use crate::admission::external::{ExternalRequest, Matched};
 use crate::admission::plugin::Mutated;
@@ -83,7 +82,7 @@ impl Dispatch<'_> {
             if !self.match_conditions(webhook, &versioned).await? {
                 continue;
             }
-            let call = self.call(webhook, &versioned.object, u8::from(is_second_pass), index);
+            let call = self.call(webhook, u8::from(is_second_pass), index);
             let encoded = self.encode(&versioned);
             let (matched, converted) = versioned.into_converted();
             let changed = self.call_mutating(&call, &encoded, &matched, converted, object).await;
@@ -122,7 +121,7 @@ impl Dispatch<'_> {
                 && self.match_conditions(webhook, versioned).await?
             {
                 encoded.get_or_insert_with(|| self.encode(versioned));
-                selected.push((self.call(webhook, object, 0, selected.len()), position));
+                selected.push((self.call(webhook, 0, selected.len()), position));
             }
         }
         let mut calls = FuturesUnordered::new();
@@ -248,8 +247,7 @@ impl Dispatch<'_> {
         EncodedRequest::new(&self.external.review(&versioned.matched), &versioned.object, &versioned.old)
     }
 
-    fn call<'c>(&'c self, webhook: &'c Webhook, object: &Value, round: u8, index: usize) -> WebhookCall<'c> {
-        let is_recovery = own_pods::is_recovery(webhook, self.request, object);
-        WebhookCall { webhook, request: self.request, enforcement: self.enforcement, is_recovery, round, index }
+    fn call<'c>(&'c self, webhook: &'c Webhook, round: u8, index: usize) -> WebhookCall<'c> {
+        WebhookCall { webhook, request: self.request, enforcement: self.enforcement, round, index }
     }
 }

@@ -221,38 +221,6 @@ async fn webhook_bypass_lets_controllers_replace_its_pods() {
 }
 
 #[tokio::test]
-async fn webhook_without_endpoints_lets_controllers_replace_only_its_own_pods() {
-    shoal_world::test_clock::exclude_stalls();
-    let (api, server) = with_dead_webhook(deny).await;
-    let spec =
-        json!({ "selector": { "app": "hook" }, "clusterIP": "None", "ports": [{ "name": "https", "port": 443 }] });
-    api.ok("POST", PATH, json!({ "seconds": 600 })).await;
-    api.ok("POST", "/api/v1/namespaces/default/services", json!({ "metadata": { "name": "hook" }, "spec": spec }))
-        .await;
-    api.ok("POST", PODS, pod("other")).await;
-    api.ok("DELETE", PATH, Value::Null).await;
-    let labelled =
-        |name: &str, app: &str| with(pod(name), json!({ "metadata": { "name": name, "labels": { "app": app } } }));
-    let create = |namespace: &str, body: Value| {
-        let command = Command::Create { resource: id::PODS, namespace: namespace.into(), body };
-        execute(&api, Identity::controller("replicaset-controller"), command)
-    };
-    assert_eq!(create("default", labelled("own", "hook")).await, Ok(()));
-    assert_eq!(create("default", labelled("b", "web")).await.unwrap_err().code, 500);
-    assert_eq!(create("kube-system", labelled("b", "hook")).await.unwrap_err().code, 500);
-    assert_eq!(api.send("POST", PODS, labelled("b", "hook")).await.code, 500);
-    for (name, expected) in [("own", Ok(())), ("other", Err(500))] {
-        let uid = api.get(&format!("{PODS}/{name}")).await["metadata"]["uid"].as_str().unwrap().to_owned();
-        let bind = Command::Bind { key: ObjectKey::new(id::PODS, "default", name), uid, node: "n1".into() };
-        let result = execute(&api, Identity::controller("default-scheduler"), bind).await;
-        assert_eq!(result.map_err(|status| status.code), expected, "{name}");
-    }
-
-    configure(&api, VALIDATING, &[webhook(&server, "other", json!({}))]).await;
-    assert_eq!(create("default", labelled("b", "hook")).await.unwrap_err().code, 400);
-}
-
-#[tokio::test]
 async fn webhook_failure_does_not_block_the_usage_of_a_quota_but_a_denial_does() {
     shoal_world::test_clock::exclude_stalls();
     let (api, server) = with_dead_webhook(deny).await;
