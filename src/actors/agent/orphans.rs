@@ -112,8 +112,11 @@ pub async fn remove(parts: OrphanServices, strays: BTreeSet<String>, agent: Acto
     let (mut releases, mut errors) = (Vec::new(), Vec::new());
     for uid in &strays {
         tracing::info!(uid, "cleaning up an orphaned pod");
-        match remove_one(&parts, uid).await {
-            Ok(()) => releases.push(release(&parts, uid)),
+        match parts.runtime.remove_sandbox(uid).await {
+            Ok(()) => {
+                parts.devices.release(uid);
+                releases.push(release(&parts, uid));
+            }
             Err(error) => errors.push(error),
         }
     }
@@ -127,11 +130,12 @@ pub async fn remove(parts: OrphanServices, strays: BTreeSet<String>, agent: Acto
     }
 }
 
-/// Calls the drivers of a pod's volumes and of its ResourceClaims. Neither waits for the other.
+/// Calls a pod's CNI plugins, and the drivers of its volumes and of its ResourceClaims. None waits for another.
 async fn release(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
     let claims = Box::pin(super::dra::claims::unprepare(&parts.dra, uid));
-    let (volumes, claims) = futures::future::join(remove_volumes(parts, uid), claims).await;
-    volumes.and(claims)
+    let network = remove_network_and_logs(parts, uid);
+    let (network, volumes, claims) = futures::future::join3(network, remove_volumes(parts, uid), claims).await;
+    network.and(volumes).and(claims)
 }
 
 async fn remove_volumes(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
@@ -155,9 +159,7 @@ pub async fn present(parts: &OrphanServices) -> Result<BTreeSet<String>, Error> 
     Ok(here)
 }
 
-async fn remove_one(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
-    parts.runtime.remove_sandbox(uid).await?;
-    parts.devices.release(uid);
+async fn remove_network_and_logs(parts: &OrphanServices, uid: &str) -> Result<(), Error> {
     parts.network.detach(uid).await?;
     super::deleted_logs::retain(&*parts.logs, uid, parts.storage.clock.now()).await;
     for (_, directory) in log_directories(parts)?.iter().filter(|(owner, _)| owner == uid) {

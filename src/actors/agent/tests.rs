@@ -9,6 +9,7 @@ mod image_change;
 mod image_volumes;
 mod images;
 mod mounter;
+mod network;
 mod outages;
 mod pages;
 mod pod_level;
