@@ -16,7 +16,7 @@ mod select;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -39,17 +39,26 @@ pub struct ChainedNetwork {
     plugins: Arc<PluginLifecycle>,
     /// The specification forbids parallel calls for one container. Only calls for the same pod wait for its mutex.
     pods: Mutex<BTreeMap<String, Arc<AsyncMutex<PodPlugins>>>>,
+    /// The ignored files that have been logged.
+    ignored: Mutex<Vec<PathBuf>>,
 }
 
 impl ChainedNetwork {
     /// Adopts the records in `data`. Those that a crash or reboot has left get their `DEL` in the background.
     pub fn start(bridge: BridgeNetwork, settings: CniSettings, data: &Path, run: &Path) -> Self {
+        let mut ignored = Vec::new();
         if settings.is_enabled {
-            config::log_ignored(&settings.config_dir);
+            let (files, warnings) =
+                config::read_directory(&settings.config_dir).unwrap_or_else(|error| (Vec::new(), vec![error]));
+            for warning in warnings {
+                tracing::warn!("{warning}");
+            }
+            config::log_ignored(&files, &mut ignored);
         }
         let host = CniHost::new(data, run, settings.timeout);
         let records = CniRecord::load_all(&host.records);
-        let network = Self { settings, plugins: Arc::new(PluginLifecycle { bridge, host }), pods: Mutex::default() };
+        let plugins = Arc::new(PluginLifecycle { bridge, host });
+        let network = Self { settings, plugins, pods: Mutex::default(), ignored: Mutex::new(ignored) };
         for record in records {
             // No task has started yet, so the mutex is free.
             if let Ok(mut pod) = network.pod(&record.pod_uid).try_lock_owned() {
@@ -86,6 +95,7 @@ impl ChainedNetwork {
         let directory = self.settings.config_dir.clone();
         let read = spawn_blocking(move || config::read_directory(&directory)).await;
         let (files, warnings) = read.map_err(|error| error.to_string())??;
+        config::log_ignored(&files, &mut self.ignored.lock());
         // An unreadable file may be the reason why a network is missing.
         let attachments = select::attachments(&files, pod)
             .map_err(|error| warnings.iter().fold(error, |message, warning| format!("{message}; {warning}")))?;

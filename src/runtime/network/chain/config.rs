@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use shoal_model::{SharedSort as _, json_text};
 
@@ -51,16 +51,11 @@ pub(super) struct NetworkFile {
 }
 
 /// A valid network configuration.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
 pub(super) struct PluginList {
     pub name: String,
     pub cni_version: String,
     pub plugins: Vec<Map<String, Value>>,
-    #[serde(rename = "shoal.dev/namespaces")]
     pub namespaces: Vec<String>,
-    cni_versions: Vec<String>,
-    load_only_inlined_plugins: bool,
 }
 
 impl NetworkFile {
@@ -70,7 +65,8 @@ impl NetworkFile {
             if File::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
                 return Err(std::io::Error::other(format!("it is larger than {MAX_FILE_BYTES} bytes")));
             }
-            Ok(json_text::read(&bytes)?)
+            let json = std::str::from_utf8(&bytes).map_err(|_| std::io::Error::other("it is not encoded in UTF-8"))?;
+            Ok(json_text::read(json.trim_start_matches('\u{feff}').as_bytes())?)
         };
         let content =
             read().map_err(|error| format!("failed to read CNI configuration {}: {error}", path.display()))?;
@@ -97,17 +93,18 @@ impl NetworkFile {
     }
 
     fn parse(&self) -> Result<PluginList, String> {
-        let mut list: PluginList =
-            serde_json::from_value(Value::Object(self.content.clone())).map_err(|error| error.to_string())?;
+        let mut list = PluginList {
+            name: self.field("name")?,
+            cni_version: self.version()?,
+            plugins: self.field("plugins")?,
+            namespaces: self.field(NAMESPACES_KEY)?,
+        };
         if !is_name(&list.name) {
             return Err(format!("{:?} is not a network name", list.name));
         }
-        list.cni_versions.push(std::mem::take(&mut list.cni_version));
-        let version = VERSIONS.into_iter().map(String::from).rfind(|version| list.cni_versions.contains(version));
-        list.cni_version = version.ok_or_else(|| format!("cniVersion must be one of {}", VERSIONS.join(", ")))?;
         if list.plugins.is_empty() && self.content.contains_key("type") {
             list.plugins.push(self.content.clone());
-        } else if !list.load_only_inlined_plugins {
+        } else if !self.field::<bool>("loadOnlyInlinedPlugins")? {
             for path in list_files(&self.path.with_file_name(&list.name), &["conf"])? {
                 list.plugins.push(Self::read(&path)?.content);
             }
@@ -125,6 +122,22 @@ impl NetworkFile {
             list.plugins.remove(0);
         }
         Ok(list)
+    }
+
+    /// The highest supported version that the file names.
+    fn version(&self) -> Result<String, String> {
+        let mut named: Vec<String> = self.field("cniVersions")?;
+        named.push(self.field("cniVersion")?);
+        let version = VERSIONS.into_iter().map(String::from).rfind(|version| named.contains(version));
+        version.ok_or_else(|| format!("cniVersion must be one of {}", VERSIONS.join(", ")))
+    }
+
+    /// Go programs write `null` for an empty list, so it counts as missing.
+    fn field<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, String> {
+        match self.content.get(key) {
+            None | Some(Value::Null) => Ok(T::default()),
+            Some(value) => serde_json::from_value(value.clone()).map_err(|error| format!("{key}: {error}")),
+        }
     }
 }
 
@@ -147,13 +160,14 @@ pub(super) fn read_directory(directory: &Path) -> Result<(Vec<NetworkFile>, Vec<
     Ok((files, warnings))
 }
 
-/// Logs the files that have no effect.
-pub(super) fn log_ignored(directory: &Path) {
-    let (files, warnings) = read_directory(directory).unwrap_or_else(|error| (Vec::new(), vec![error]));
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
+/// Logs the files that have no effect and are not in `logged`, which it updates.
+pub(super) fn log_ignored(files: &[NetworkFile], logged: &mut Vec<PathBuf>) {
+    let known = std::mem::take(logged);
     for file in files.iter().filter(|file| file.role() == FileRole::Foreign) {
+        logged.push(file.path.clone());
+        if known.contains(&file.path) {
+            continue;
+        }
         tracing::warn!(
             path = %file.path.display(),
             "ignoring a CNI configuration: it neither starts with the plugin {OWN_NETWORK:?} nor has {NAMESPACES_KEY:?}"

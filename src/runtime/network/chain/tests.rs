@@ -107,6 +107,7 @@ fn cni_invalid_chain_is_rejected() {
         (list("a", &["shoal", "../sh"]), "not a plugin type"),
         (list("a", &["tuning"; 17]), "1 to 16 plugins"),
         (with(list("a", &["tuning"]), "cniVersion", json!("0.2.0")), "cniVersion must be"),
+        (with(list("a", &["tuning"]), "cniVersion", json!(1)), "cniVersion: invalid type"),
     ] {
         let error = plan(&[file], &[]).unwrap_err();
         assert!(error.contains(expected) && error.contains("00.conflist"), "{error}");
@@ -128,6 +129,19 @@ fn cni_directory_is_read_as_version_1_1_specifies() {
     let parsed = files[0].plugin_list().unwrap();
     assert_eq!(parsed.cni_version, "1.1.0");
     assert_eq!(json!(parsed.plugins), json!([{ "type": "extra" }]));
+}
+
+#[test]
+fn cni_file_may_have_a_byte_order_mark_and_null_fields() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = with(list("a", &["tuning"]), "cniVersions", Value::Null);
+    let content = format!("\u{feff}{file}\r\n");
+    let utf16: Vec<u8> = content.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(directory.path().join("a.conflist"), content).unwrap();
+    fs::write(directory.path().join("b.conflist"), utf16).unwrap();
+    let (files, warnings) = config::read_directory(directory.path()).unwrap();
+    assert_eq!(files[0].plugin_list().unwrap().cni_version, "1.0.0");
+    assert!(warnings[0].ends_with("b.conflist: it is not encoded in UTF-8"), "{warnings:?}");
 }
 
 #[test]
