@@ -31,14 +31,13 @@ use shoal_plan::aggregation::{NAMESPACE_CONTROLLER, NamespaceSweep, NamespaceSwe
 use shoal_plan::cluster::placement;
 use shoal_plan::cluster::restore::mark_key;
 use shoal_plan::cluster::restore::scope::RestoreScope;
+use shoal_plan::cluster::status::admission::is_metrics_api;
 use shoal_plan::{Snapshot, write};
 use shoal_view::{ObjectCache, Stored as _, Watcher};
 use shoal_world::pool;
 
 const USER: &str = "system:serviceaccount:kube-system:namespace-controller";
 const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-/// These APIs are read-only by their specification, so a namespace does not wait for them. In Kubernetes it does.
-const METRICS_GROUPS: [&str; 3] = ["metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io"];
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum time between two sweeps of one namespace.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -160,7 +159,7 @@ impl NamespaceSweeper<'_> {
 
     fn checked(&self, api: &Arc<RemoteApi>) -> Option<CheckedApi> {
         let backend = self.aggregator.backend(api);
-        if METRICS_GROUPS.contains(&api.group.as_str()) {
+        if is_metrics_api(&api.name) {
             return Some(CheckedApi { api: Arc::clone(api), backend, resources: Some(Vec::new()) });
         }
         let ServerState { availability: Some(_), resources, .. } = backend.observed.lock().clone() else { return None };

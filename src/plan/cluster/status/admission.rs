@@ -1,4 +1,4 @@
-//! The part of the status response about admission: failing webhooks and the bypass.
+//! The part of the status response about API extensions: failing webhooks, the bypass and aggregated APIs.
 
 use std::collections::BTreeMap;
 
@@ -92,4 +92,10 @@ impl FailingWebhook {
     fn id(&self) -> (bool, &str, &str) {
         (self.mutating, &self.configuration, &self.name)
     }
+}
+
+/// Whether the APIService `name` serves metrics. These APIs are read-only by their specification, so a terminating
+/// namespace does not wait for them. In Kubernetes it does.
+pub fn is_metrics_api(name: &str) -> bool {
+    matches!(name.split_once('.'), Some((_, "metrics.k8s.io" | "custom.metrics.k8s.io" | "external.metrics.k8s.io")))
 }

@@ -52,6 +52,7 @@ fn each_problem_degrades_the_cluster_and_is_named() {
         (1, |r| r.tasks.push(TaskSummary { name: "dns".into(), failing: true, ..TaskSummary::default() }), "n1: dns"),
         (1, |r| r.restoring = true, "run it again with the same backup, or repeat the interrupted `shoal import`"),
         (1, |r| r.unavailable_apis.extend([("v1.a.io".into(), "down".into())]), "blocks namespace deletion: down"),
+        (1, |r| r.unavailable_apis.extend([("v1.metrics.k8s.io".into(), "down".into())]), "is unavailable: down"),
         (1, |r| r.admission.failing_conversions.extend([("fans.a.io".into(), "down".into())]), "other versions: down"),
         (1, |r| r.nodes.clear(), "node n1 has no Node object"),
         (1, |r| r.quorum.unreadable.count = 2, "objects that cannot be decoded: 2"),

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::admission::is_metrics_api;
 use super::{QuorumContact, RaftRole, StatusReport};
 
 /// Maximum number of names in one reason.
@@ -46,10 +47,10 @@ pub fn verdict(report: &StatusReport) -> HealthVerdict {
         return HealthVerdict { health: ClusterHealth::NoQuorum, reasons };
     }
     let mut extensions = report.admission.problems();
-    extensions.extend(
-        (report.unavailable_apis.iter())
-            .map(|(name, why)| format!("APIService {name} is unavailable and blocks namespace deletion: {why}")),
-    );
+    for (name, why) in &report.unavailable_apis {
+        let effect = if is_metrics_api(name) { "" } else { " and blocks namespace deletion" };
+        extensions.push(format!("APIService {name} is unavailable{effect}: {why}"));
+    }
     let reasons = [quorum_problems(report), local_problems(report), extensions, cluster_problems(report)].concat();
     let health = if reasons.is_empty() { ClusterHealth::Healthy } else { ClusterHealth::Degraded };
     HealthVerdict { health, reasons }
