@@ -66,7 +66,9 @@ impl<'a> ApiExtensions<'a> {
 
     /// Runs after all other checks, because it adds to their faults.
     pub fn check(&self, members: &Members<'_>, checks: &mut Checks) {
-        if matches!(checks.state(), ApplicationState::Progressing | ApplicationState::Unknown)
+        let is_symptom = |fault: &Defect| matches!(fault.reason.as_str(), "RolloutStalled" | "DeletionStuck");
+        if checks.state() <= ApplicationState::Progressing
+            && checks.faults.iter().all(is_symptom)
             && let Some(fault) = blocked_write(self.facts, members)
         {
             checks.report(fault);
@@ -180,7 +182,8 @@ fn read_extensions(facts: &Facts<'_>) -> Vec<ApiExtension> {
 /// A binding, an update or a deletion that waits for a webhook. Only events report these.
 fn blocked_write(facts: &Facts<'_>, members: &Members<'_>) -> Option<Defect> {
     // A later pod, or one that is being deleted, shows that the workload's controller makes progress again.
-    let progress = members.pods.iter().map(|pod| if pod.is_terminating() { facts.input.now } else { created(pod) });
+    let is_leaving = |pod: &Object| pod.is_terminating() && pod.meta.finalizers.as_ref().is_none_or(Vec::is_empty);
+    let progress = members.pods.iter().map(|pod| if is_leaving(pod) { facts.input.now } else { created(pod) });
     let progress = progress.max().unwrap_or_default();
     let mut writers = members.workloads.clone();
     for workload in &members.workloads {

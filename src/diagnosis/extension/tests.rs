@@ -58,7 +58,12 @@ fn fault_of(name: &str, mut objects: Vec<Value>, hidden: &[ResourceId]) -> Optio
     ));
     objects.push(object("Service", "hook", json!({ "selector": labels, "ports": [{ "port": 443 }] })));
     let all = run(&objects, &Traffic::default(), hidden, &DiagnosisRequest::default()).applications;
-    all.into_iter().find(|one| one.object.name == name).unwrap().findings.into_iter().next()
+    all.into_iter()
+        .find(|one| one.object.name == name)
+        .unwrap()
+        .findings
+        .into_iter()
+        .find(|fault| fault.reason != "RolloutStalled")
 }
 
 #[test]
@@ -68,6 +73,10 @@ fn extension_that_blocks_an_application_is_named_with_its_workload() {
         (vec![rejected()], "WebhookUnavailable"),
         (vec![failing("Deployment", "Progressing", "False", "ReplicaSetCreateError", FAILURE)], "WebhookUnavailable"),
         (vec![object("Deployment", "web", json!({ "replicas": 1 })), event("Deployment", 1)], "WebhookUnavailable"),
+        (
+            vec![failing("Deployment", "Progressing", "False", "ProgressDeadlineExceeded", ""), event("Deployment", 1)],
+            "WebhookUnavailable",
+        ),
         (vec![object("Pod", "web", json!({ "containers": [] })), event("Pod", 1)], "WebhookUnavailable"),
         (
             vec![failing("HorizontalPodAutoscaler", "ScalingActive", "False", "FailedGetExternalMetric", no_metric)],
