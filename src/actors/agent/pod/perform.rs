@@ -134,14 +134,16 @@ fn link_log(site: &PodContext, id: &ContainerId) {
 async fn start(site: &PodContext, id: &ContainerId) -> Result<(), Error> {
     let mut tries = 1;
     loop {
-        match in_time(site, site.parts.runtime.start(id)).await {
-            Some(Err(Error::System(_))) if tries < START_TRIES => tries += 1,
-            Some(Err(error)) => return Err(error),
-            // A driver can unmount a volume between the creation and the start.
-            Some(Ok(())) => match lost_mounts::check(site, &id.container) {
-                Ok(()) => return Ok(()),
-                Err(message) => return Err(abandon(site, id, Error::Start(message)).await),
-            },
+        // A driver can unmount a volume while the start waits for a slot, or during the start.
+        let checked_start = async {
+            lost_mounts::check(site, &id.container)?;
+            let started = site.parts.runtime.start(id).await;
+            lost_mounts::check(site, &id.container).map(|()| started)
+        };
+        match in_time(site, checked_start).await {
+            Some(Ok(Err(Error::System(_)))) if tries < START_TRIES => tries += 1,
+            Some(Ok(answer)) => return answer,
+            Some(Err(lost)) => return Err(abandon(site, id, Error::Start(lost)).await),
             None => return Err(abandon(site, id, deadline_exceeded()).await),
         }
         tokio::time::sleep(WAIT_AGAIN_AFTER).await;
