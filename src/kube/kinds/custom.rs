@@ -1,6 +1,7 @@
 //! Custom resources: kinds that are made at run time, of CustomResourceDefinitions.
 
 mod openapi_v2;
+mod published;
 mod scale_paths;
 mod spec_version;
 mod version_order;
@@ -12,7 +13,6 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use self::openapi_v2::reduce;
 pub use self::scale_paths::ScalePaths;
 pub use self::spec_version::SpecVersion;
 pub use self::version_order::priority as version_rank;
@@ -29,7 +29,7 @@ use crate::strategy::Stamp;
 use crate::structural::{MergeSchema, Schema, Violation};
 use crate::validate::causes::Causes;
 use crate::validate::field::Field;
-use shoal_model::{CollectTree as _, ResourceId, SharedSort as _, intern, json_text};
+use shoal_model::{CollectTree as _, ResourceId, SharedSort as _, intern};
 
 /// What a definition that is being deleted still offers.
 const ENDING: &[Verb] =
@@ -144,25 +144,7 @@ impl CustomType {
 
     /// The schema for the documents. Version 2 cannot say all of it. What all objects have is as in `built_in`, another kind's schema.
     pub(crate) fn published(&self, v2: bool, built_in: &Value) -> Value {
-        let written = self.written.as_ref().and_then(|written| written.read().ok());
-        // The text was encoded from a `Value` in this process, so it needs no limit.
-        let schema = written.and_then(|text| json_text::read_with_limit::<Value>(&text, usize::MAX).ok());
-        let Some(mut schema) = schema else { return json!({ "type": "object" }) };
-        if v2 && schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(true)) {
-            // With any property named, clients would refuse all others.
-            return json!({ "type": "object" });
-        }
-        if v2 {
-            reduce(&mut schema);
-        }
-        let Some(fields) = schema.as_object_mut() else { return schema };
-        let properties = fields.entry("properties").or_insert_with(|| json!({}));
-        if let Some(properties) = properties.as_object_mut() {
-            for name in ["apiVersion", "kind", "metadata"] {
-                properties.insert(name.into(), crate::json::at(built_in, &format!("/properties/{name}")).clone());
-            }
-        }
-        schema
+        published::schema(self.written.as_ref(), v2, built_in)
     }
 }
 
