@@ -96,7 +96,8 @@ flux_release_drift_is_corrected() {
 # Other namespaces may read the metrics, but not the artifacts.
 flux_policies_are_enforced() {
   local address
-  address=$(kubectl get -n flux-system endpoints source-controller -o 'jsonpath={.subsets[0].addresses[0].ip}')
+  address=$(kubectl get -n flux-system endpointslices -l kubernetes.io/service-name=source-controller -o json |
+    jq -r 'first(.items[].endpoints[] | select(.conditions.ready)).addresses[0]')
   eventually gotk_reconcile shop exec deployment/web -- busybox wget -qO- "http://$address:8080/metrics"
   fails_with 'timed out\|refused' shop exec deployment/web -- busybox nc -w 3 "$address" 9090
 }
