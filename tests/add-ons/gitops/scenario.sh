@@ -86,6 +86,9 @@ gitops_check() {
   drift_is_corrected "$1"
   pruning_can_be_undone "$1"
   prints '^0$' preview_replicas
+  # Helm applies a chart's replicas like this, without forcing conflicts.
+  prints serverside-applied shop apply --server-side --dry-run=server --field-manager=helm -f - \
+    <<<'{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "preview"}, "spec": {"replicas": 1}}'
   prints "^preview-$1$" shop_page preview
   # No workload falls asleep while a node is down.
   [ "$1" = 2 ] || eventually '^0$' preview_replicas
