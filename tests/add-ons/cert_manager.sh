@@ -44,6 +44,9 @@ cert_manager_install() {
   for setting in directory=https://$cert_manager_fixtures:14000/dir "ca_file=${work:?}/api.crt" email=admin@shop.test; do
     shoal_client config set "acme.$setting"
   done
+  # Nothing falls asleep while a node is down, so the backend of the second round does so now.
+  cert_manager_add_backend sites-1
+  cert_manager_add_backend sites-2
 }
 
 cert_manager_start_pebble() {
@@ -97,9 +100,10 @@ cert_manager_fetch() {
 
 # The backend sleeps, so the challenges must not depend on it.
 cert_manager_add_backend() {
+  eventually created kubectl create namespace "$1"
   eventually created kubectl create -n "$1" deployment web --image shoal.local/toolbox -- http-echo
-  kubectl expose -n "$1" deployment web --port 8080
-  kubectl annotate -n "$1" deployment web shoal.dev/sleep-after=10s
+  eventually exposed kubectl expose -n "$1" deployment web --port 8080
+  eventually annotated kubectl annotate -n "$1" deployment web shoal.dev/sleep-after=10s
   eventually '^0$' kubectl get -n "$1" deployment web -o 'jsonpath={.spec.replicas}'
 }
 
@@ -107,9 +111,7 @@ cert_manager_check() {
   local namespace=sites-$1 nginx=nginx.ingress.kubernetes.io site
   local guarded="cert-manager.io/cluster-issuer: pebble, $nginx/force-ssl-redirect: 'true', $nginx/auth-type: basic, $nginx/auth-secret: users"
   curl -fsS -m 10 -d "{\"ip\": \"192.0.2.$entry\"}" http://$cert_manager_fixtures:8055/set-default-ipv4
-  kubectl create namespace "$namespace"
   kubectl create -n "$namespace" secret generic users --from-literal "auth=ada:$(openssl passwd -apr1 secret)"
-  cert_manager_add_backend "$namespace"
   # The solver's route is in an Ingress of its own for the first site, and in the site's Ingress for the second.
   cert_manager_add_site "$namespace" separate "$guarded"
   cert_manager_add_site "$namespace" edited "$guarded, acme.cert-manager.io/http01-edit-in-place: 'true'"
