@@ -39,17 +39,12 @@ impl<'a> RequestAttributes<'a> {
     /// What is asked for, as rules are about it.
     pub fn access(&self) -> Access<'a> {
         let verb = self.verb;
-        match &self.object {
-            None => Access::Path { verb, path: self.path },
-            Some(named) => Access::Object {
-                verb,
-                group: named.group,
-                resource: named.plural,
-                subresource: named.subresource,
-                namespace: named.namespace,
-                name: named.name,
-            },
-        }
+        let Some(named) = &self.object else { return Access::Path { verb, path: self.path } };
+        // Kubernetes compares rules with the joined text, so an access review may name `pods/status` as its resource.
+        // prometheus-operator does. The resource of a well-formed request path has no slash.
+        let joined = named.plural.split_once('/').filter(|(_, rest)| named.subresource.is_empty() && !rest.is_empty());
+        let (resource, subresource) = joined.unwrap_or((named.plural, named.subresource));
+        Access::Object { verb, group: named.group, resource, subresource, namespace: named.namespace, name: named.name }
     }
 }
 

@@ -258,6 +258,28 @@ async fn a_review_of_rules_tells_all_that_roles_give_and_a_local_one_is_about_it
 }
 
 #[tokio::test]
+async fn access_review_accepts_a_subresource_joined_to_its_resource() {
+    let api = readers().await;
+    let rules = json!([{ "verbs": ["get"], "apiGroups": [""], "resources": ["pods", "services/status"] }]);
+    let role = json!({ "metadata": { "name": "reader" }, "rules": rules });
+    api.ok("PUT", &format!("{RBAC}/clusterroles/reader"), role).await;
+    api.look();
+    for (resource, subresource, is_allowed) in [
+        ("services", "status", true),
+        ("services/status", "", true),
+        ("services/status", "proxy", false),
+        ("services/proxy", "", false),
+        ("pods/log", "", false),
+        ("pods/", "", false),
+    ] {
+        let access = json!({ "verb": "get", "namespace": "default", "resource": resource, "subresource": subresource });
+        let review = json!({ "spec": { "resourceAttributes": access } });
+        let response = api.jane("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", &review).await;
+        assert_eq!(response.body["status"]["allowed"], is_allowed, "{resource} {subresource}");
+    }
+}
+
+#[tokio::test]
 async fn issuer_discovery_is_open_to_service_accounts_only() {
     let api = readers().await;
     let bearer = format!("Bearer {}", api.token(json!({})).await);
