@@ -39,9 +39,14 @@ replace_images() {
 
 # import_images ADD_ON [IMAGE]: imports all of its images, or one, into each node
 import_images() {
-  local archive i
+  local archive i imports
   for archive in "$built/images/$1"/${2:-*}/image.tar; do
-    for i in 1 2 3; do on $i "${shoal:?}" image --data "${cluster:?}/n$i" import "$archive"; done
+    imports=()
+    for i in 1 2 3; do
+      on $i "${shoal:?}" image --data "${cluster:?}/n$i" import "$archive" &
+      imports+=($!)
+    done
+    for i in "${imports[@]}"; do wait "$i"; done
   done
 }
 

@@ -78,3 +78,11 @@ metadata:
   labels: {rbac.kyverno.io/aggregate-to-cleanup-controller: "true"}
 rules:
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list, watch, delete]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kyverno:read-priority-classes
+  labels: {rbac.kyverno.io/aggregate-to-reports-controller: "true"}
+rules:
+  - {apiGroups: [scheduling.k8s.io], resources: [priorityclasses], verbs: [get, list, watch]}
