@@ -168,6 +168,11 @@ impl CsiPlugin {
         let answer: Result<(), _> = self.socket.call(method, request).await;
         answer.or_else(|failure| if failure.code == Code::NotFound { Ok(()) } else { Err(failure) })?;
         if is_mounted(path)? {
+            let point = path.to_owned();
+            let detached = tokio::task::spawn_blocking(move || detach_if_fuse(&point)).await;
+            tolerate(detached.unwrap_or_else(|error| Err(std::io::Error::other(error))), &[], path)?;
+        }
+        if is_mounted(path)? {
             return Err(Error::System(format!("the driver left {} mounted", path.display())));
         }
         // Whatever else the driver has left is for the caller, who removes nothing through a mount.
@@ -234,6 +239,21 @@ async fn write_volume_data(
     });
     tolerate(fs::create_dir_all(path.parent().unwrap_or(target)).await, &[], &path)?;
     tolerate(fs::write(&path, data.to_string()).await, &[], &path)
+}
+
+/// Unmounts a FUSE file system that its driver has reported as unmounted.
+///
+/// The mount of an evicted Ceph client fails with `ENOENT`, so ceph-csi takes it for gone, and the volume could never be used on
+/// this node again. Other file systems stay mounted: their device might be detached while it is in use.
+fn detach_if_fuse(point: &Path) -> std::io::Result<()> {
+    let (Some(parent), Some(name)) = (point.parent(), point.file_name()) else { return Ok(()) };
+    let point = parent.canonicalize()?.join(name);
+    let table = crate::mounts::table::MountTable::read()?;
+    if table.at(&point).is_some_and(|mount| mount.file_system.split('.').next() == Some("fuse")) {
+        tracing::warn!(path = %point.display(), "unmounting a FUSE file system that its CSI driver left mounted");
+        crate::mounts::detach(&point)?;
+    }
+    Ok(())
 }
 
 fn tolerate(outcome: std::io::Result<()>, harmless: &[ErrorKind], path: &Path) -> Result<(), Error> {

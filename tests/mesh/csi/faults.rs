@@ -1,8 +1,10 @@
 //! Every call to a driver that answers garbage, hangs, dies, refuses or lies.
 
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::time::Duration;
 
+use nix::mount::{MsFlags, mount};
 use shoal_runtime::Error;
 use shoal_runtime::csi::{CsiCall, CsiPlugins, Registrar, was_published, was_staged};
 use shoal_runtime::volume::{Growth, MountPaths, NodeVolume, Publication};
@@ -65,4 +67,24 @@ async fn a_spoilt_call_is_an_error_that_names_it_and_the_next_attempt_finds_the_
     }
     driver.fail("NodeExpandVolume", Fault::Code(9));
     assert!(matches!(life(data).await, Ok(Growth::Offline(_))));
+}
+
+#[tokio::test]
+async fn broken_fuse_mount_that_the_driver_overlooks_is_unmounted() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path();
+    let _driver = Driver::start("a", data, data, SOCKET);
+    let plugin = Registrar::at(data.join(SOCKET), DEADLINE).plugin(&CsiPlugins::new(data.into())).await.unwrap();
+    let at = MountPaths { staging: data.join("staging"), target: data.join("pod/mount"), ..MountPaths::default() };
+    let points = [at.target.clone(), at.staging.join("globalmount")];
+    for point in &points {
+        std::fs::create_dir_all(point).unwrap();
+        // Closing the device disconnects the mount.
+        let device = std::fs::File::options().read(true).write(true).open("/dev/fuse").unwrap();
+        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
+        mount(Some("test"), point, Some("fuse.test"), MsFlags::empty(), Some(options.as_str())).unwrap();
+    }
+    plugin.unpublish(&NodeVolume::default(), &at).await.unwrap();
+    plugin.unstage(&NodeVolume::default(), &at.staging).await.unwrap();
+    assert_eq!(points.map(|point| point.try_exists().unwrap()), [false, false]);
 }

@@ -33,6 +33,8 @@ pub async fn tear_down(site: &PodContext, name: &str) -> ActionOutcome {
     });
     result
         .await
+        // A pod whose object is gone gets no event.
+        .inspect_err(|error| tracing::warn!(volume = name, %error, "failed to unmount a volume"))
         .map_or_else(|error| failure("FailedUnmount", "UnmountVolume.TearDown", name, &error), |()| ActionOutcome::Done)
 }
 
