@@ -266,7 +266,17 @@ pub(super) fn peer_index(link: &LinkMessage) -> u32 {
 
 async fn default_route(pod: &Handle, index: u32, gateway: IpAddr) -> Result<(), Error> {
     let everywhere = RouteMessageBuilder::<IpAddr>::new().destination_prefix(IpFamily::of(gateway).unspecified(), 0);
-    let route = everywhere.map_err(bad_route)?.output_interface(index).gateway(gateway).map_err(bad_route)?;
+    add_route(pod, everywhere.map_err(bad_route)?, index, gateway).await
+}
+
+/// Adds a route of a pod through its gateway, unless it has one to that destination.
+pub(super) async fn add_route(
+    pod: &Handle,
+    destination: RouteMessageBuilder<IpAddr>,
+    index: u32,
+    gateway: IpAddr,
+) -> Result<(), Error> {
+    let route = destination.output_interface(index).gateway(gateway).map_err(bad_route)?;
     let route = if gateway.is_ipv6() { route.onlink() } else { route };
     let added = pod.route().add(route.build()).execute().await;
     allow(EEXIST, added).map_err(|error| failed("add the route via", &gateway.to_string(), &error))

@@ -63,6 +63,28 @@ impl BridgeNetwork {
         recreate.await.and(removed)
     }
 
+    /// Keeps traffic to pods and Services on `eth0`. An additional network can bring a default route, as DHCP does.
+    pub(crate) async fn add_cluster_routes(&self, uid: &str) -> Result<(), Error> {
+        let (_, pair, pin) = self.allocation(uid)?;
+        let mut routes = Vec::new();
+        for pods in pair.pods.iter() {
+            let gateway = link::gateway(pods)?;
+            routes.push((self.options.cluster_of(pods), gateway));
+            if let Some(services) = self.options.services.and_then(|ranges| ranges.of(pods.family())) {
+                routes.push((services, gateway));
+            }
+        }
+        let missing = no_interface(uid);
+        let add = in_pod(pin, move |pod| async move {
+            let index = link::find(&pod, link::INSIDE).await?.ok_or(missing)?.header.index;
+            for (range, gateway) in routes {
+                link::add_route(&pod, link::route_to(range)?, index, gateway).await?;
+            }
+            Ok(())
+        });
+        add.await
+    }
+
     /// Lets the pod send from the MAC address that a plugin has set. No container may be running, or it could choose one.
     pub(crate) async fn accept_mac(&self, uid: &str) -> Result<(), Error> {
         let lock = self.pod_lock(uid);

@@ -43,6 +43,7 @@ impl PluginLifecycle {
         let mut random = [0_u8; 32];
         SystemRandom::new().fill(&mut random).map_err(|_| "failed to generate a CNI container ID")?;
         record.id = Digest::of(&random).hex();
+        self.add_routes(&record).await?;
         let index = self.describe_link(&mut record).await?;
         record.save(&self.host.records).await?;
         let record = pod.records.push_mut(record);
@@ -85,11 +86,11 @@ impl PluginLifecycle {
         })
     }
 
-    /// Releases unused attempts, and runs the chained plugins again if the veth pair has been recreated.
+    /// Releases unused attempts, and restores the routes and plugins of `eth0` if the veth pair has been recreated.
     pub async fn repair(&self, pod: &mut PodPlugins) {
         self.release(pod, ReleaseScope::Unused).await;
         let Some(record) = pod.records.first_mut() else { return };
-        if pod.repair_attempts >= MAX_REPAIR_ATTEMPTS || !record.attachments.iter().any(CniAttachment::is_chained) {
+        if pod.repair_attempts >= MAX_REPAIR_ATTEMPTS {
             return;
         }
         let index = self.bridge.link_index(&record.pod_uid).await;
@@ -113,6 +114,7 @@ impl PluginLifecycle {
         }
         drop(namespace);
         self.bridge.reset_link(&record.pod_uid, Vec::new()).await.map_err(|error| error.to_string())?;
+        self.add_routes(record).await?;
         let index = self.describe_link(&mut chained).await?;
         self.call_add(&mut chained).await?;
         for (stored, new) in record.attachments.iter_mut().zip(chained.attachments) {
@@ -133,6 +135,14 @@ impl PluginLifecycle {
         completed.save(&self.host.records).await?;
         *record = completed;
         Ok(())
+    }
+
+    /// Must precede `ADD`, because `sbr` and `vrf` move the routes of an interface.
+    async fn add_routes(&self, record: &CniRecord) -> Result<(), String> {
+        if record.added_interfaces().is_empty() {
+            return Ok(());
+        }
+        self.bridge.add_cluster_routes(&record.pod_uid).await.map_err(|error| error.to_string())
     }
 
     async fn call_add(&self, record: &mut CniRecord) -> Result<(), String> {
