@@ -136,11 +136,9 @@ fn encryption_setting_needs_the_support_of_every_node() {
     b.set(WIREGUARD_PORT, "6443");
     b.up(&[]);
     // A slow restart gets b declared dead, and a dead node is not checked.
-    wait_until("b is checked again", PATIENCE, || {
-        match a.try_kubectl(&[&patch[..], &["--dry-run=server"]].concat()) {
-            Err(refusal) if refusal.contains("node b cannot encrypt") => Ok(()),
-            Ok(output) | Err(output) => Err(output),
-        }
+    wait_until("b is checked again", PATIENCE, || match a.try_kubectl(&[&patch[..], &["--dry-run=server"]].concat()) {
+        Err(refusal) if refusal.contains("node b cannot encrypt") => Ok(()),
+        Ok(output) | Err(output) => Err(output),
     });
     let undo = ["undo", "-n", "kube-system", "configmap/shoal-settings"];
     wait_until("an undo is checked too", PATIENCE, || {
