@@ -11,7 +11,7 @@ use crate::runtime_contract::image;
 
 fn start_plugin(node: &Machine) {
     let manifest = include_str!("../../clients/csi/node-plugin.yaml").replace("IMAGE", image::NAME);
-    node.apply(&manifest.replace("ROOT", node.data.to_str().unwrap()));
+    node.apply(&manifest.replace("ROOT", &node.data.to_string_lossy()));
     for container in ["longhorn", "rook"] {
         says(node, &format!("exec plugin -c {container} -- echo started"), "started");
     }
@@ -19,7 +19,7 @@ fn start_plugin(node: &Machine) {
 
 /// Checks that a path leads to the volume on the host and in both containers of the plugin.
 fn check_visible(node: &Machine, path: &str) {
-    assert_eq!(fs::read_to_string(format!("{path}/file")).unwrap().trim(), "kept");
+    assert_eq!(fs::read_to_string(format!("{path}/file")).expect("the host sees the file").trim(), "kept");
     for container in ["longhorn", "rook"] {
         assert_eq!(kubectl(node, &format!("exec plugin -c {container} -- cat {path}/file")).trim(), "kept");
     }
@@ -28,7 +28,7 @@ fn check_visible(node: &Machine, path: &str) {
 /// The container has the host's `/dev`, whose `ptmx` is not on devpts.
 fn check_terminal(node: &Machine) {
     let exec = "kubectl exec -it plugin -c rook -- sh -c 'test -t 0 && echo $((6 * 7)) $TERM >/dev/tty'";
-    let output = bounded(node.command("script").args(["-qec", exec, "/dev/null"]), PATIENCE).unwrap();
+    let output = bounded(node.command("script").args(["-qec", exec, "/dev/null"]), PATIENCE).expect("exec failed");
     assert!(output.contains("42 xterm"), "{output}");
 }
 
