@@ -51,19 +51,24 @@ kyverno_check() {
   eventually 'No resources found' kubectl get -n "$namespace" configmaps --field-selector metadata.name=expired
 }
 
-# Kyverno removes its webhooks if it is scaled to zero, so a quota keeps its pod from being replaced.
-kyverno_outage() {
+# kyverno_hung COMMAND...: stops the webhook's process, which its liveness probe may have restarted, and runs the command
+kyverno_hung() {
   local uid
-  kubectl create quota -n kyverno outage --hard pods=0
-  kubectl create namespace unguarded
   for uid in $(kubectl get pods "${kyverno_admission[@]}" -o 'jsonpath={.items[*].metadata.uid}'); do
     find /sys/fs/cgroup -path "*$uid*" -name cgroup.procs -exec cat {} +
   done | sort -u | xargs ps -o pid=,comm= -p | awk '$2 == "kyverno" { print $1 }' | xargs kill -STOP
+  "$@"
+}
+
+# Kyverno removes its webhooks if it is scaled to zero, so a quota keeps its pod from being replaced.
+kyverno_outage() {
+  kubectl create quota -n kyverno outage --hard pods=0
+  kubectl create namespace unguarded
+  prints 'failed calling webhook.*deadline exceeded' kyverno_hung kyverno_try_pod guarded-2 --labels app=trial
   kubectl scale -n guarded-2 deployment/web --replicas 3
   kyverno_workload unguarded web
-  prints 'failed calling webhook.*deadline exceeded' kyverno_try_pod guarded-2 --labels app=trial
-  wait_for_deployments unguarded
-  eventually 'failed calling webhook.*kyverno' kyverno_why -n guarded-2 deployment/web
+  eventually '^1$' kyverno_hung kubectl get -n unguarded deployment/web -o 'jsonpath={.status.readyReplicas}'
+  eventually 'failed calling webhook.*kyverno' kyverno_hung kyverno_why -n guarded-2 deployment/web
 
   kubectl delete pods "${kyverno_admission[@]}" --grace-period 1 --wait=false
   eventually 'failed calling webhook.*no endpoints' kyverno_try_pod guarded-2 --labels app=trial
@@ -114,6 +119,6 @@ kyverno_controllers_continue() {
   eventually 404 on "${entry:?}" curl -s -m 5 "http://$address"
   kubectl delete -n unguarded deployment/web
   eventually '^0$' kubectl get -n unguarded quota pods -o 'jsonpath={.status.used.pods}'
-  kubectl delete namespace unguarded --timeout=120s
+  kubectl delete namespace unguarded --timeout=600s --request-timeout=0
   prints ' Ready' kubectl get node "n$entry"
 }
