@@ -62,6 +62,8 @@ pub struct PodContext {
     pub volumes: Arc<BTreeMap<String, MountedVolume>>,
     /// Its network, once attached.
     pub addresses: Option<PodAddresses>,
+    /// Whether it was adopted with a sandbox and no running container, as after a reboot with containerd.
+    pub adopted_idle_sandbox: bool,
     /// The newest revision of it that is known.
     pub revision: Revision,
     /// Causal id of the request that bound it here.

@@ -216,6 +216,14 @@ async fn attach(site: &PodContext, myself: &ActorRef<PodMessage>) -> ActionOutco
     };
     match site.parts.network.attach(&attachment).await {
         Ok(addresses) => {
+            // containerd's sandboxes outlive a reboot, so no `CreateSandbox` runs the CNI plugins in the new namespace.
+            if site.adopted_idle_sandbox
+                && !site.parts.runtime.creates_network_namespaces()
+                && let Err(error) = super::network::prepare_sandbox(site).await
+            {
+                let message = error.to_string();
+                return ActionOutcome::Failed(ActionFailure { reason: "FailedCreatePodSandBox", message });
+            }
             let ips = addresses.ips.clone();
             // Sent before the outcome, so that the next step already has it.
             let _ = myself.cast(PodMessage::Attached(addresses));

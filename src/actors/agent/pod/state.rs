@@ -63,6 +63,7 @@ pub struct PodState {
     /// The mounted volumes of `observed`, shared with actions.
     volumes: Arc<BTreeMap<String, MountedVolume>>,
     addresses: Option<PodAddresses>,
+    adopted_idle_sandbox: bool,
     reporter: Reporter,
     tasks: JoinSet<()>,
     /// Ends when the events before have been told: what happened later is told later.
@@ -79,6 +80,8 @@ impl PodState {
         let pod = with_allocation(start.pod.view::<Pod>()?, start.allocation.as_deref());
         let pod = pod::recursive_read_only::resolve(pod, start.parts.runtime.has_recursive_read_only());
         let now = start.parts.clock.now();
+        let is_running = |found: &Found| matches!(found.incarnation.phase, IncarnationPhase::Running { .. });
+        let adopted_idle_sandbox = start.sandbox && !start.found.iter().any(is_running);
         let mut observed = pod::adopt::adopt(&pod, start.found, start.sandbox, now);
         observed.recover_resize(&pod, start.allocation.as_ref().map(|allocation| allocation.pending.clone()));
         observed.node_ips.clone_from(&start.parts.node.ips);
@@ -104,6 +107,7 @@ impl PodState {
             observed,
             volumes: Arc::default(),
             addresses: None,
+            adopted_idle_sandbox,
             tasks: JoinSet::new(),
             told: oneshot::channel().1,
             alarm: None,
@@ -437,6 +441,7 @@ impl PodState {
             pod: Arc::clone(&self.pod),
             volumes: Arc::clone(&self.volumes),
             addresses: self.addresses.clone(),
+            adopted_idle_sandbox: self.adopted_idle_sandbox,
             revision: self.reporter.base(self.object.revision),
             cause: self.cause,
         }
