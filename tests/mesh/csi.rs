@@ -4,6 +4,7 @@
 mod driver;
 mod faults;
 mod layout;
+#[cfg(test)]
 mod root_directory;
 mod sidecars;
 pub mod wire;
