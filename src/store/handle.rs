@@ -122,11 +122,17 @@ impl Store {
                 return Ok(self.revision());
             }
             self.refuse_lost()?;
-            let wanted = self.inner.reads.join(async || self.read_index().await).await?;
+            let wanted = self.inner.reads.join(|| self.clone().into_read_index()).await?;
             if let Ok(applied) = timeout(REMIND_AFTER, self.applied(wanted)).await {
                 applied?;
             } else {
-                self.inner.forward.read_index(&mut self.inner.forward.search(), true).await?;
+                let mut search = self.inner.forward.search();
+                // The reminder queues behind forwarded writes, so the entry may arrive first.
+                tokio::select! {
+                    biased;
+                    _ = self.applied(wanted) => {}
+                    reminded = self.inner.forward.read_index(&mut search, true) => reminded.map(drop)?,
+                }
                 timeout(self.inner.forward.patience, self.applied(wanted)).await.map_err(|_| Error::Unavailable)??;
             }
             self.inner.contact.confirm(Instant::now());
@@ -137,6 +143,10 @@ impl Store {
     /// Whom this node, as leader, has answered lately.
     pub fn contacts(&self) -> &Contacts {
         &self.inner.contacts
+    }
+
+    fn into_read_index(self) -> BoxFuture<'static, Result<Revision, Error>> {
+        Box::pin(async move { self.read_index().await })
     }
 
     /// Goes on through changes of leaders.

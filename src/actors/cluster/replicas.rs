@@ -89,6 +89,11 @@ impl MeshPeers {
     }
 }
 
+/// Whether it is a replica's shared read-index request. Clients' reads wait for it, so it bypasses forwarded writes.
+fn is_replica_read(request: &PeerRequest) -> bool {
+    matches!(request, PeerRequest::ReadIndex { remind: false, follows: Some(_), .. })
+}
+
 /// `NotConnected` and `ConnectionRefused` promise that nothing was done; see [`Peers`].
 fn kind(failure: &CallError) -> io::ErrorKind {
     match failure {
@@ -105,7 +110,7 @@ impl Peers for MeshPeers {
     async fn call(&self, target: &Peer, request: PeerRequest) -> io::Result<PeerAnswer> {
         if request.is_bulk() {
             self.over::<Snapshots>(target, request).await
-        } else if request.is_urgent() {
+        } else if request.is_urgent() || is_replica_read(&request) {
             self.over::<Urgent>(target, request).await
         } else {
             self.over::<Forwarded>(target, request).await
