@@ -7,10 +7,12 @@
 //! in a short-lived fork of the shim. `wire.rs` is what travels on the sockets.
 
 pub(crate) mod attached;
+mod container_mounts;
 mod create;
 pub(crate) mod dev_volume;
 mod executor;
 pub(crate) mod external;
+mod filters;
 mod hooks;
 mod inherited;
 pub(crate) mod launch;

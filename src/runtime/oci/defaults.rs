@@ -92,7 +92,7 @@ pub fn mounts(privileged: bool) -> Vec<Mount> {
 }
 
 /// One entry of `mounts`.
-pub(super) fn mount(
+pub(crate) fn mount(
     destination: impl Into<PathBuf>,
     kind: &str,
     source: impl Into<PathBuf>,

@@ -53,6 +53,10 @@ impl NewContainer<'_> {
     pub(super) fn create(mut self) -> Result<Container, Failure> {
         validate(&self.spec)?;
         self.spec.canonicalize_rootfs(self.bundle)?;
+        // `libcontainer` would mount a procfs even for an empty list.
+        if let Some(linux) = self.spec.linux_mut() {
+            linux.sysctl_mut().take_if(|values| values.is_empty());
+        }
         if self.state.exists() {
             return Err(LibcontainerError::Exist.into());
         }
@@ -73,7 +77,7 @@ impl NewContainer<'_> {
         let console = self.console.map(|socket| tty::setup_console_socket(&self.state, socket, "console-socket"));
         let console = console.transpose()?;
         let stream = |index: usize| self.stdio.as_ref().and_then(|stdio| stdio.get(index)).map(OwnedFd::as_raw_fd);
-        let arguments = ContainerArgs {
+        let mut arguments = ContainerArgs {
             container_type: ContainerType::InitContainer,
             syscall: SyscallType::default(),
             rootfs: self.spec.root().as_ref().ok_or(MissingSpecError::Root)?.path().clone(),
@@ -94,7 +98,7 @@ impl NewContainer<'_> {
             as_sibling: false,
             pid_file: None,
         };
-        run_until_ready(&arguments, &mut container)?;
+        run_until_ready(&mut arguments, &mut container)?;
         container.set_status(ContainerStatus::Created).set_creator(geteuid().as_raw()).save()?;
         Ok(container)
     }
@@ -126,7 +130,7 @@ fn validate(spec: &Spec) -> Result<(), Failure> {
 }
 
 /// Forks the container's process, runs the hooks that belong to the runtime, and waits until the process is set up.
-fn run_until_ready(arguments: &ContainerArgs, container: &mut Container) -> Result<(), Failure> {
+fn run_until_ready(arguments: &mut ContainerArgs, container: &mut Container) -> Result<(), Failure> {
     // The child inherits the score. Only a dumpable process may write it.
     if let Some(score) = process(&arguments.spec)?.oom_score_adj() {
         fs::write("/proc/self/oom_score_adj", score.to_string())?;
@@ -135,9 +139,10 @@ fn run_until_ready(arguments: &ContainerArgs, container: &mut Container) -> Resu
     prctl::set_dumpable(false)?;
     let (mut sender, mut receiver) = main_channel()?;
     let (mut hook_sender, mut hook_receiver) = init_channel()?;
-    let pid = fork_in_namespaces(arguments, &mut sender, |sender| {
+    let pid = fork_in_namespaces(arguments, &mut sender, |arguments, sender| {
         let _ = prctl::set_name(c"shoal-init");
         hook_sender.close()?;
+        super::container_mounts::create(Rc::make_mut(&mut arguments.spec), &arguments.rootfs)?;
         Ok(container_init_process(arguments, sender, &mut hook_receiver)?)
     })?;
     container.set_pid(pid);
@@ -159,22 +164,20 @@ fn run_until_ready(arguments: &ContainerArgs, container: &mut Container) -> Resu
 /// Runs `work` in a child that is in the container's cgroup, user namespace and PID namespace, and has its rlimits.
 /// Returns its PID.
 fn fork_in_namespaces(
-    arguments: &ContainerArgs,
+    arguments: &mut ContainerArgs,
     sender: &mut MainSender,
-    work: impl FnOnce(&mut MainSender) -> Result<(), Failure>,
+    work: impl FnOnce(&mut ContainerArgs, &mut MainSender) -> Result<(), Failure>,
 ) -> Result<i32, Failure> {
-    let linux = linux(&arguments.spec)?;
-    let namespaces = Namespaces::try_from(linux.namespaces().as_ref())?;
+    let namespaces = Namespaces::try_from(linux(&arguments.spec)?.namespaces().as_ref())?;
     let pids = namespaces.get(LinuxNamespaceType::Pid)?;
     let select_pid_namespace = || pids.map_or(Ok(()), |pids| namespaces.unshare_or_setns(pids));
-    let join_cgroup = || cgroup::container::join(&arguments.cgroup_config, linux.resources().as_ref());
     let Some(users) = namespaces.get(LinuxNamespaceType::User)? else {
         let own = File::open("/proc/self/ns/pid")?;
         select_pid_namespace()?;
         let pid = spawn(sender, |sender| {
-            join_cgroup()?;
+            join_cgroup(arguments)?;
             set_rlimits(&arguments.spec)?;
-            work(sender)
+            work(arguments, sender)
         })?;
         // Later children of this process, such as hooks, belong to the host.
         setns(own, CloneFlags::CLONE_NEWPID)?;
@@ -185,12 +188,15 @@ fn fork_in_namespaces(
     prctl::set_child_subreaper(true)?;
     let (mut pid_sender, mut pid_receiver) = main_channel()?;
     let intermediate = spawn(&mut pid_sender, |pid_sender| {
-        join_cgroup()?;
+        join_cgroup(arguments)?;
         namespaces.unshare_or_setns(users)?;
         create_syscall().set_id(0.into(), 0.into())?;
         set_rlimits(&arguments.spec)?;
         select_pid_namespace()?;
-        let pid = spawn(sender, |sender| pid_sender.close().map_err(Failure::from).and_then(|()| work(sender)))?;
+        let pid = spawn(sender, |sender| {
+            pid_sender.close()?;
+            work(arguments, sender)
+        })?;
         // `libcontainer` has another version of `nix`, whose `Pid` only `Container` can construct for this crate.
         let pid = Container::default().set_pid(pid.as_raw()).pid();
         Ok(pid_sender.intermediate_ready(pid.ok_or("the container has no process")?)?)
@@ -216,6 +222,10 @@ fn spawn(sender: &mut MainSender, work: impl FnOnce(&mut MainSender) -> Result<(
     };
     // SAFETY: ends this process without the destructors of its parent.
     unsafe { nix::libc::_exit(code) }
+}
+
+fn join_cgroup(arguments: &ContainerArgs) -> Result<(), Failure> {
+    Ok(cgroup::container::join(&arguments.cgroup_config, linux(&arguments.spec)?.resources().as_ref())?)
 }
 
 fn set_rlimits(spec: &Spec) -> Result<(), Failure> {

@@ -22,13 +22,13 @@ use serde_json::Value;
 use super::create::NewContainer;
 use super::executor::{PREFIX, Program};
 use super::external::{self, ProcessStreams};
+use super::filters;
 use super::mounts::{self, EmptyNamespace};
 use super::wire::{Exec, Reply, Start, send};
 use crate::directory::{Access, Directory};
 use crate::handlers::program::OciProgram;
 use crate::oci::defaults::UMASK;
 use crate::oci::process_of_exec;
-use crate::seccomp::filter;
 use crate::{cgroup, userns};
 
 /// Directory of `libcontainer`'s own state below the pod's.
@@ -106,7 +106,7 @@ fn start_here(start: &Start, stdio: Option<Stdio>, empty: &EmptyNamespace) -> Re
     let (reason, report) = pipe2(OFlag::O_CLOEXEC).map_err(|error| error.to_string())?;
     let console = start.tty.then(|| Console::listen(&start.container)).transpose()?;
     let profile = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref());
-    let program = Program::new(&report, profile.map_or(Ok(Vec::new()), filter::compile)?);
+    let program = Program::new(&report, profile.map_or(Ok(Vec::new()), filters::compile)?);
     let mut hooks = super::hooks::HookErrors::capture(start, stdio.as_ref().map(|[_, _, stderr]| stderr));
     let state = pod.join(STATE).join(&start.container);
     let socket = console.as_ref().map(|console| console.path.as_path());
@@ -253,7 +253,7 @@ fn open_users(start: &Start) -> Result<Option<File>, String> {
 fn seccomp(config: &Value) -> Result<Vec<sock_filter>, String> {
     let Some(profile) = config.pointer("/linux/seccomp") else { return Ok(Vec::new()) };
     let profile = LinuxSeccomp::deserialize(profile).map_err(|error| format!("config.json: {error}"))?;
-    filter::compile(&profile)
+    filters::compile(&profile)
 }
 
 /// Makes a working directory. Links that containers have made in a volume do not lead out of it.

@@ -12,6 +12,7 @@ use super::wire::{Reply, Spawn, receive, send};
 /// Serves requests for shims on standard input, which is one end of a socket pair.
 pub(super) fn run() -> io::Result<()> {
     let mut empty = EmptyNamespace::create();
+    super::filters::precompile();
     // Shims that end need no one to wait for them.
     // SAFETY: no handler runs; the signal's disposition only changes.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
