@@ -10,10 +10,12 @@ pub mod kept;
 pub mod netfilter;
 
 use std::fmt::Write;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Read as _, Seek as _};
 use std::net::IpAddr;
 use std::process::Stdio;
 
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use shoal_node::net::policies::PROXY_MARK;
 use tokio::io::AsyncWriteExt;
 
@@ -311,9 +313,21 @@ pub async fn apply(text: &str) -> Result<(), Error> {
 /// # Errors
 /// Where the program is missing.
 pub async fn list(arguments: &[&str]) -> Result<Option<String>, Error> {
-    let listed = tokio::process::Command::new("nft").args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = listed.await.map_err(|error| not_run(&error))?;
-    Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()))
+    capture(arguments).await.map_err(|error| not_run(&error))
+}
+
+/// `nft` writes each word separately. A pipe would wake this process thousands of times, so the output goes to a file.
+async fn capture(arguments: &[&str]) -> std::io::Result<Option<String>> {
+    let mut output = File::from(memfd_create(c"nft", MFdFlags::MFD_CLOEXEC)?);
+    let mut command = tokio::process::Command::new("nft");
+    command.args(arguments).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(Stdio::null());
+    if !command.kill_on_drop(true).status().await?.success() {
+        return Ok(None);
+    }
+    let mut bytes = Vec::new();
+    output.rewind()?;
+    output.read_to_end(&mut bytes)?;
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 fn not_run(error: &std::io::Error) -> Error {
