@@ -208,6 +208,15 @@ pub fn set(path: &Path, values: &GroupValues) -> io::Result<()> {
     Ok(())
 }
 
+/// Changes only the CPU shares of a group. Does nothing if the group does not exist.
+fn set_shares(path: &Path, shares: u64) -> io::Result<()> {
+    let path = path.strip_prefix("/").unwrap_or(path);
+    let shares = shares.clamp(SHARES.0, SHARES.1);
+    let (hierarchy, file, value) =
+        if is_v2() { ("", "cpu.weight", weight(shares)) } else { ("cpu", "cpu.shares", shares) };
+    write_all(&Path::new(MOUNT).join(hierarchy).join(path), &[(file, value.to_string())])
+}
+
 /// Files of controllers that the machine does not have are passed over.
 fn write_all(group: &Path, files: &[(&str, String)]) -> io::Result<()> {
     let there = files.iter().map(|(name, value)| (group.join(name), value)).filter(|(file, _)| file.exists());

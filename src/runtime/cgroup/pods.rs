@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{GroupValues, Usage, set, usage};
+use super::{GroupValues, Usage, set, set_shares, usage};
 use crate::PodRuntimeSpec;
 use crate::oci::resources::{quota_of, shares_of};
 use crate::stats::files::KernelFiles;
@@ -90,7 +90,7 @@ impl PodGroups {
         } else {
             self.shares.lock().iter().filter(|(group, _)| group.starts_with(class)).map(|(_, one)| one).sum()
         };
-        set(&self.root.join(class), &GroupValues { shares, ..GroupValues::default() })
+        set_shares(&self.root.join(class), shares)
     }
 }
 

@@ -68,7 +68,7 @@ impl SourceCheck {
     /// Replaces the table of an earlier process in one transaction. If the kernel rejects it, pods run without the check.
     pub async fn start(table: String, pods: BTreeMap<String, PodSources>) -> Self {
         let table = KeptTable::in_family(FAMILY, table, FRAME.to_owned());
-        let outcome = table.set(contents(&pods)).await;
+        let outcome = table.set(contents(pods.values())).await;
         if let Err(error) = &outcome {
             tracing::warn!(
                 %error,
@@ -88,11 +88,20 @@ impl SourceCheck {
         if !state.is_stale && state.pods.get(uid) == sources.as_ref() {
             return Ok(());
         }
-        match sources {
+        let previous = match sources {
             Some(sources) => state.pods.insert(uid.to_owned(), sources),
             None => state.pods.remove(uid),
         };
-        self.write(&mut state).await
+        if state.is_stale || previous.is_some() {
+            return self.write(&mut state).await;
+        }
+        // A new pod only adds elements, so those of the other pods need not be compared.
+        let Contents { definitions, elements } = contents(state.pods.get(uid).into_iter());
+        let added: Vec<Element> = elements.into_iter().collect();
+        state.is_stale = true;
+        self.table.change(&[], &added, definitions).await?;
+        state.is_stale = false;
+        Ok(())
     }
 
     /// Restores the table if another program has changed it.
@@ -123,16 +132,16 @@ impl SourceCheck {
 
     async fn write(&self, state: &mut State) -> Result<(), Error> {
         state.is_stale = true;
-        let outcome = self.table.set(contents(&state.pods)).await;
+        let outcome = self.table.set(contents(state.pods.values())).await;
         state.is_stale = outcome.is_err();
         state.is_supported |= outcome.is_ok();
         if state.is_supported { outcome } else { Ok(()) }
     }
 }
 
-fn contents(pods: &BTreeMap<String, PodSources>) -> Contents {
+fn contents<'a>(pods: impl Iterator<Item = &'a PodSources>) -> Contents {
     let mut contents = Contents::default();
-    for pod in pods.values() {
+    for pod in pods {
         let (link, mac) = (format!("\"{}\"", pod.link), hex(pod.mac, ":"));
         let global = pod.addresses.iter().find_map(|address| match address {
             IpAddr::V6(address) => Some(*address),
