@@ -3,6 +3,7 @@
 //! Rooms: `context` its dependencies; `message` its messages; `state` its memory and turn; `perform` how an action is done, `volumes` one on a volume; `report` status, events and deletion.
 
 mod action_span;
+pub mod burst;
 mod certificates;
 mod claims;
 pub mod context;
