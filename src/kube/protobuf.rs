@@ -1,7 +1,7 @@
 //! Bodies and answers in Kubernetes' protobuf form (`application/vnd.kubernetes.protobuf`), which client-go sends and asks for.
 //!
 //! Rooms: `wire` cuts bytes into numbered fields, and writes them; `numbers` says what a number is called in JSON; `message`
-//! walks a message beside its type's schema and makes the JSON value of it, `encode` makes a message of the value.
+//! walks a message beside its type's schema and makes the JSON value of it, `encode` makes a message of JSON text.
 
 mod encode;
 mod message;
@@ -11,15 +11,17 @@ mod wire;
 use serde_json::{Map, Value};
 
 use self::message::Walk;
+use self::numbers::Layout;
 use self::wire::{FieldReader, FieldWriter, WireValue};
 use super::catalog::Catalog;
 use super::resource::Resource;
-use super::schema::{self, Type};
 use super::status::Status;
 use shoal_document::bounds::Limits;
 
 /// What a body begins with.
 const MAGIC: &[u8] = b"k8s\0";
+/// The capacity that is reserved for the number and the length of a field.
+const HEAD_BYTES: usize = 5;
 
 /// Reads a body: the envelope that says the type, then a message of that type.
 ///
@@ -31,7 +33,10 @@ pub fn decode(bytes: &[u8], limits: Limits) -> Result<Value, Status> {
     let name = type_name(api_version, kind).ok_or_else(|| {
         Status::bad_request(format!("no kind {kind:?} is registered for version {api_version:?} in this server"))
     })?;
-    let known = schema::type_of(name).ok_or_else(|| malformed("the type has no schema"))?;
+    let layout = Layout::of(name);
+    if layout.is_none() && !super::schema::knows(name) {
+        return Err(malformed("the type has no schema"));
+    }
     let mut object = Map::new();
     object.insert("apiVersion".into(), api_version.into());
     object.insert("kind".into(), kind.into());
@@ -42,9 +47,9 @@ pub fn decode(bytes: &[u8], limits: Limits) -> Result<Value, Status> {
     };
     // A field has at least two bytes, and yields at most four values and keys.
     if raw.len() > limits.max_nodes / 2 {
-        Walk::dry_run(limits).fields(name, known, raw, &mut Map::new()).map_err(describe)?;
+        Walk::dry_run(limits).fields(layout, raw, &mut Map::new()).map_err(describe)?;
     }
-    Walk::new(limits).fields(name, known, raw, &mut object).map_err(describe)?;
+    Walk::new(limits).fields(layout, raw, &mut object).map_err(describe)?;
     Ok(Value::Object(object))
 }
 
@@ -53,41 +58,51 @@ pub fn decode(bytes: &[u8], limits: Limits) -> Result<Value, Status> {
 /// # Errors
 /// 500 where it is not an object of its type.
 pub fn encode(type_name: &str, json: &[u8]) -> Result<Vec<u8>, Status> {
-    let object = serde_json::from_slice(json).map_err(|error| Status::internal(error.to_string()))?;
-    let known = schema::type_of(type_name).ok_or_else(|| unwritable("the type has no schema"))?;
-    let mut writer = FieldWriter::default();
-    encode::fields(&mut writer, type_name, known, &object).map_err(unwritable)?;
-    Ok(writer.out)
+    encode::message(type_name, json).map_err(unwritable)
 }
 
 /// Whether a resource's objects have a form in protobuf.
 pub fn is_known(resource: &Resource) -> bool {
-    resource.custom().is_none() && numbers::slots(resource.type_name).is_some()
+    resource.custom().is_none() && numbers::has_message(resource.type_name)
 }
 
 /// The type of a complete JSON object by what it says that it is; `None` where it has no form in protobuf.
 pub fn type_of(api_version: &str, kind: &str) -> Option<&'static str> {
     let status = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
     let name = if (api_version, kind) == ("v1", "Status") { Some(status) } else { type_name(api_version, kind) };
-    name.filter(|name| numbers::slots(name).is_some())
+    name.filter(|name| numbers::has_message(name))
 }
 
 /// What comes before a message of `length` bytes: the envelope that says its type.
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
-    let mut meta = FieldWriter::default();
-    meta.bytes(1, api_version.as_bytes());
-    meta.bytes(2, kind.as_bytes());
-    let mut writer = FieldWriter { out: MAGIC.to_vec() };
-    writer.bytes(1, &meta.out);
+    let mut writer = type_meta(api_version, kind, 0);
     writer.head(2, length);
     writer.out
 }
 
-/// What comes before an item of a list that has `length` bytes.
-pub fn item_head(length: usize) -> Vec<u8> {
-    let mut writer = FieldWriter::default();
-    writer.head(2, length);
+/// A message as an item of a list. An envelope holds its message in a field of the same number.
+pub fn item(message: &[u8]) -> Vec<u8> {
+    let mut writer = FieldWriter { out: Vec::with_capacity(message.len() + HEAD_BYTES) };
+    writer.bytes(2, message);
     writer.out
+}
+
+/// An [`item`] in its envelope.
+pub fn enveloped(api_version: &str, kind: &str, item: &[u8]) -> Vec<u8> {
+    let mut whole = type_meta(api_version, kind, item.len()).out;
+    whole.extend_from_slice(item);
+    whole
+}
+
+/// The start of an envelope, with capacity for `more` bytes.
+fn type_meta(api_version: &str, kind: &str, more: usize) -> FieldWriter {
+    let mut writer = FieldWriter { out: Vec::with_capacity(api_version.len() + kind.len() + 4 * HEAD_BYTES + more) };
+    writer.out.extend_from_slice(MAGIC);
+    let start = writer.open(1);
+    writer.bytes(1, api_version.as_bytes());
+    writer.bytes(2, kind.as_bytes());
+    writer.close(start);
+    writer
 }
 
 /// The metadata of a list, as the list's message has it.
@@ -124,11 +139,6 @@ pub fn watch_event(kind: &str, object: &[u8]) -> Vec<u8> {
 
 fn unwritable(why: &str) -> Status {
     Status::internal(format!("the object cannot be written as protobuf: {why}"))
-}
-
-/// Whether a field of a definition's schema is one of those that JSON writes without the message around them.
-fn is_schema_or_other(kind: &Type, field: &str) -> bool {
-    matches!(field, "items" | "additionalItems" | "additionalProperties") && kind.name.ends_with(".JSONSchemaProps")
 }
 
 struct Envelope<'a> {

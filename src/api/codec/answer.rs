@@ -18,6 +18,7 @@ use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_model::{Revision, Timestamp};
 use shoal_registry::Listing;
+use shoal_store::Record;
 
 /// Bound on the warnings of one answer.
 const MAX_WARNINGS: usize = 32;
@@ -48,12 +49,14 @@ pub struct ApiResponse {
     pub payload: Payload,
     /// For `Warning` headers.
     pub warnings: Vec<String>,
+    /// The stored version that a get returns, by which its protobuf form is cached.
+    pub record: Option<Arc<Record>>,
 }
 
 impl ApiResponse {
     /// 200.
     pub fn ok(payload: Payload) -> Self {
-        Self { code: StatusCode::OK, payload, warnings: Vec::new() }
+        Self { code: StatusCode::OK, payload, warnings: Vec::new(), record: None }
     }
 
     /// 201.
@@ -79,7 +82,7 @@ pub async fn write(
     with: TableOptions,
     messages: &ProtobufCache,
 ) -> Result<Response<Body>, Status> {
-    let ApiResponse { code, payload, warnings } = answer;
+    let ApiResponse { code, payload, warnings, record } = answer;
     let mut response = match (payload, accepted.shape) {
         (Payload::Whole(response), _) => response,
         (Payload::Object(_, bytes), Shape::Metadata) if accepted.encoding == Encoding::Protobuf => {
@@ -89,7 +92,7 @@ pub async fn write(
             protobuf::partial_list(with.api_version, &listing).await?
         }
         (Payload::Object(resource, bytes), _) if accepted.encoding == Encoding::Protobuf => {
-            response(protobuf::MEDIA, protobuf::object(messages, &resource, &bytes)?)
+            response(protobuf::MEDIA, protobuf::object(messages, &resource, &bytes, record.as_ref())?)
         }
         (Payload::List(resource, listing), _) if accepted.encoding == Encoding::Protobuf => {
             protobuf::list(messages, &resource, &listing).await?

@@ -2,7 +2,7 @@
 //! is copied together, as one in JSON is, and an event is encoded once for all who watch.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use http::Response;
@@ -15,7 +15,7 @@ use shoal_kube::protobuf as form;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_registry::Listing;
-use shoal_store::Record;
+use shoal_store::{Record, RecordHandle};
 use shoal_world::memory::Sweep;
 
 /// The media type.
@@ -23,16 +23,17 @@ pub const MEDIA: &str = media::PROTOBUF;
 /// That of a watch.
 pub const WATCH: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 /// Objects of a list that are encoded before others get their turn.
-const AT_ONCE: usize = 32;
+const AT_ONCE: usize = 128;
+/// The memory of a cache entry besides its message, including the allocation of a dropped record.
+const ENTRY_BYTES: usize = 320;
 
-/// Remembers the messages of JSON values, at most so many bytes of them. What was not asked for in a while is forgotten first.
-/// The JSON counts too, because the store keeps neither replaced versions nor the unpacked text of pods.
+/// Caches the messages of stored versions, up to a number of bytes. It holds neither the versions nor their JSON.
 pub struct ProtobufCache {
     most: usize,
     kept: Mutex<Kept>,
 }
 
-/// By the place of the JSON in memory, which is held as long as it is remembered.
+/// By the address of the version.
 type Generation = HashMap<usize, Message>;
 
 #[derive(Default)]
@@ -42,32 +43,42 @@ struct Kept {
     young_bytes: usize,
 }
 
-#[derive(Clone)]
 struct Message {
-    json: Bytes,
+    /// Prevents the reuse of the address.
+    _version: Weak<dyn Send + Sync>,
     bytes: Bytes,
 }
 
 impl ProtobufCache {
-    /// A cache of at most `most` bytes of messages and their JSON.
+    /// A cache of at most `most` bytes.
     pub fn new(most: usize) -> Self {
         Self { most, kept: Mutex::default() }
     }
 
-    /// The message of an object of a resource, whose JSON is `json`.
-    ///
-    /// # Errors
-    /// 500 where the JSON is no such object.
-    pub fn message(&self, resource: &Resource, json: &Bytes) -> Result<Bytes, Status> {
-        // What is another face of a stored object is made anew for each answer.
+    /// A version of an object of `resource`, as an item of a list.
+    fn item(&self, resource: &Resource, version: &RecordHandle) -> Result<Bytes, Status> {
+        // A converted record exists only for one response.
         if resource.is_converted() {
-            return form::encode(resource.type_name, json).map(Bytes::from);
+            return encode_item(resource.type_name, &version.record().value);
         }
-        if let Some(known) = self.kept.lock().find(json, self.most) {
+        match version {
+            RecordHandle::Whole(record) => self.cached(record, || encode_item(resource.type_name, &record.value)),
+            RecordHandle::Packed(packed) => self.cached(packed, || encode_item(resource.type_name, &packed.json())),
+        }
+    }
+
+    fn cached<T: Send + Sync + 'static>(
+        &self,
+        version: &Arc<T>,
+        encode: impl FnOnce() -> Result<Bytes, Status>,
+    ) -> Result<Bytes, Status> {
+        let address = Arc::as_ptr(version).addr();
+        if let Some(known) = self.kept.lock().find(address, self.most) {
             return Ok(known);
         }
-        let bytes = Bytes::from(form::encode(resource.type_name, json)?);
-        self.kept.lock().keep(Message { json: json.clone(), bytes: bytes.clone() }, self.most);
+        let bytes = encode()?;
+        let weak: Weak<T> = Arc::downgrade(version);
+        self.kept.lock().keep(address, Message { _version: weak, bytes: bytes.clone() }, self.most);
         Ok(bytes)
     }
 }
@@ -87,37 +98,44 @@ impl Kept {
         std::mem::replace(&mut self.old, std::mem::take(&mut self.young))
     }
 
-    fn find(&mut self, json: &Bytes, most: usize) -> Option<Bytes> {
-        let place = json.as_ptr() as usize;
-        let is_it = |found: &&Message| found.json.len() == json.len();
-        if let Some(found) = self.young.get(&place).filter(is_it) {
+    fn find(&mut self, address: usize, most: usize) -> Option<Bytes> {
+        if let Some(found) = self.young.get(&address) {
             return Some(found.bytes.clone());
         }
-        let found = self.old.get(&place).filter(is_it)?.clone();
+        let found = self.old.remove(&address)?;
         let bytes = found.bytes.clone();
-        self.keep(found, most);
+        self.keep(address, found, most);
         Some(bytes)
     }
 
     /// Half of the room is for what is new or was asked for again; when that is full, it becomes the old half.
-    fn keep(&mut self, message: Message, most: usize) {
-        let size = message.bytes.len() + message.json.len();
+    fn keep(&mut self, address: usize, message: Message, most: usize) {
+        let size = message.bytes.len() + ENTRY_BYTES;
         if self.young_bytes + size > most / 2 {
             self.age();
         }
         if size <= most / 2 {
             self.young_bytes += size;
-            self.young.insert(message.json.as_ptr() as usize, message);
+            self.young.insert(address, message);
         }
     }
 }
 
-/// An object in its envelope.
+/// An object in its envelope. It is cached only if `json` is the value of `record`.
 ///
 /// # Errors
 /// 500 where the JSON is no object of the resource.
-pub fn object(cache: &ProtobufCache, resource: &Resource, json: &Bytes) -> Result<Bytes, Status> {
-    Ok(enveloped(&resource.api_version(), resource.kind, &cache.message(resource, json)?))
+pub fn object(
+    cache: &ProtobufCache,
+    resource: &Resource,
+    json: &Bytes,
+    record: Option<&Arc<Record>>,
+) -> Result<Bytes, Status> {
+    let item = match record.filter(|record| record.value.as_ptr_range() == json.as_ptr_range()) {
+        Some(record) => cache.item(resource, &RecordHandle::from(Arc::clone(record)))?,
+        None => encode_item(resource.type_name, json)?,
+    };
+    Ok(form::enveloped(&resource.api_version(), resource.kind, &item).into())
 }
 
 /// An object's metadata as `PartialObjectMetadata` of `api_version`, in its envelope. Custom resources have that too.
@@ -125,17 +143,15 @@ pub fn object(cache: &ProtobufCache, resource: &Resource, json: &Bytes) -> Resul
 /// # Errors
 /// 500 where the JSON has no metadata.
 pub fn partial(api_version: &str, json: &[u8]) -> Result<Bytes, Status> {
-    Ok(enveloped(api_version, "PartialObjectMetadata", &partial_message(json)?))
+    Ok(form::enveloped(api_version, "PartialObjectMetadata", &partial_item(json)?).into())
 }
 
-fn partial_message(json: &[u8]) -> Result<Bytes, Status> {
-    form::partial_metadata(metadata_of(json)?.as_bytes()).map(Bytes::from)
+fn partial_item(json: &[u8]) -> Result<Bytes, Status> {
+    Ok(form::item(&form::partial_metadata(metadata_of(json)?.as_bytes())?).into())
 }
 
-fn enveloped(api_version: &str, kind: &str, message: &[u8]) -> Bytes {
-    let mut whole = form::envelope(api_version, kind, message.len());
-    whole.extend_from_slice(message);
-    whole.into()
+fn encode_item(type_name: &str, json: &[u8]) -> Result<Bytes, Status> {
+    Ok(form::item(&form::encode(type_name, json)?).into())
 }
 
 #[derive(serde::Deserialize)]
@@ -152,7 +168,7 @@ struct TypeMeta<'a> {
 pub fn plain(json: &[u8]) -> Result<Option<Bytes>, Status> {
     let Ok(TypeMeta { api_version, kind }) = serde_json::from_slice(json) else { return Ok(None) };
     let Some(name) = form::type_of(api_version, kind) else { return Ok(None) };
-    Ok(Some(enveloped(api_version, kind, &form::encode(name, json)?)))
+    Ok(Some(form::enveloped(api_version, kind, &encode_item(name, json)?).into()))
 }
 
 /// A list. Others get their turn while it is encoded.
@@ -164,8 +180,8 @@ pub async fn list(
     resource: &Arc<Resource>,
     listing: &Listing,
 ) -> Result<Response<Body>, Status> {
-    let message = |record: &Record| cache.message(resource, &record.value);
-    list_of(&resource.api_version(), &resource.list_kind, listing, message).await
+    let item = |version: &RecordHandle| cache.item(resource, version);
+    list_of(&resource.api_version(), &resource.list_kind, listing, item).await
 }
 
 /// A `PartialObjectMetadataList` of `api_version`.
@@ -173,21 +189,20 @@ pub async fn list(
 /// # Errors
 /// As [`list`].
 pub async fn partial_list(api_version: &str, listing: &Listing) -> Result<Response<Body>, Status> {
-    list_of(api_version, "PartialObjectMetadataList", listing, |record| partial_message(&record.value)).await
+    list_of(api_version, "PartialObjectMetadataList", listing, |version| partial_item(&version.record().value)).await
 }
 
 async fn list_of(
     api_version: &str,
     kind: &str,
     listing: &Listing,
-    message: impl Fn(&Record) -> Result<Bytes, Status>,
+    item: impl Fn(&RecordHandle) -> Result<Bytes, Status>,
 ) -> Result<Response<Body>, Status> {
     let metadata = form::list_metadata(list_metadata(listing).to_string().as_bytes())?;
     let mut pieces = vec![Bytes::from(metadata)];
     for records in listing.records.chunks(AT_ONCE) {
         for record in records {
-            let message = message(&record.record())?;
-            pieces.extend([form::item_head(message.len()).into(), message]);
+            pieces.push(item(record)?);
         }
         tokio::task::yield_now().await;
     }
@@ -214,18 +229,24 @@ mod tests {
         let catalog = Catalog::built_in();
         let maps = catalog.by_id(id::CONFIG_MAPS).unwrap();
         let json = |n: usize| Bytes::from(format!(r#"{{"metadata":{{"name":"{n:0>100}"}}}}"#));
-        let values: Vec<Bytes> = (0..100).map(json).collect();
-        let cache = ProtobufCache::new(2000);
-        let first = cache.message(maps, &values[0]).unwrap();
-        for value in &values {
-            cache.message(maps, value).unwrap();
-            let again = cache.message(maps, &values[0]).unwrap();
-            assert_eq!(again.as_ptr(), first.as_ptr(), "asked for all the time");
+        let record = |n: usize| Record::copied(maps.key("default", "a"), shoal_model::Revision(1), json(n));
+        let records: Vec<Arc<Record>> = (0..100).map(record).collect();
+        let cache = ProtobufCache::new(4000);
+        let item = |record: &Arc<Record>| cache.item(maps, &RecordHandle::Whole(Arc::clone(record))).unwrap();
+        let first = item(&records[0]);
+        for record in &records {
+            item(record);
+            assert_eq!(item(&records[0]).as_ptr(), first.as_ptr(), "asked for all the time");
+            assert_eq!(Arc::strong_count(record), 1);
             let kept = cache.kept.lock();
-            let size = |all: &Generation| all.values().map(|one| one.bytes.len() + one.json.len()).sum::<usize>();
-            assert!(size(&kept.young) + size(&kept.old) <= 2000);
+            let size = |all: &Generation| all.values().map(|one| one.bytes.len() + ENTRY_BYTES).sum::<usize>();
+            assert!(size(&kept.young) + size(&kept.old) <= 4000);
             assert_eq!(size(&kept.young), kept.young_bytes);
         }
-        assert!(cache.kept.lock().find(&values[1], 2000).is_none());
+        assert!(cache.kept.lock().find(Arc::as_ptr(&records[1]).addr(), 4000).is_none());
+        // A new record must not get the message of a dropped one.
+        for n in 0..10 {
+            assert_eq!(item(&record(n)), encode_item(maps.type_name, &json(n)).unwrap());
+        }
     }
 }

@@ -150,7 +150,7 @@ impl Style {
         if self.accepted.encoding == Encoding::Protobuf {
             let object = match self.accepted.shape {
                 Shape::Metadata => protobuf::partial(table.api_version, &object)?,
-                _ => protobuf::object(&self.messages, &self.resource, &object)?,
+                _ => protobuf::object(&self.messages, &self.resource, &object, event.record())?,
             };
             return Ok(protobuf::event(event.kind.as_str(), &object).into());
         }

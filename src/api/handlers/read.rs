@@ -38,10 +38,14 @@ pub async fn get(registry: &Registry, target: &RequestTarget, query: &Query) -> 
     }
     let version = options::revision("GetOptions", query)?;
     let (record, stale) = registry.get(&target.object(), version).await?;
+    if record.value.len() > shoal_world::pool::INLINE_BYTES {
+        // Until its first wait, a get runs on the task of its HTTP/2 connection, which a conversion would block.
+        tokio::task::yield_now().await;
+    }
     let warning = unreadable::warning(&record)?;
     let object = registry.conversions().present(&target.resource, &record).await?;
     let payload = Payload::Object(Arc::clone(&target.resource), object);
-    Ok(ApiResponse::ok(payload).warn(stale).warn(warning))
+    Ok(ApiResponse { record: Some(record), ..ApiResponse::ok(payload) }.warn(stale).warn(warning))
 }
 
 /// Returns a collection.

@@ -118,7 +118,7 @@ impl WriteHandler<'_> {
     fn written(&self, written: Written) -> ApiResponse {
         let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
         let payload = Payload::Object(Arc::clone(&self.target.resource), written.value);
-        ApiResponse { code, payload, warnings: written.warnings }
+        ApiResponse { code, payload, warnings: written.warnings, record: None }
     }
 
     async fn delete(&self, request: &WriteRequest) -> Result<ApiResponse, Status> {

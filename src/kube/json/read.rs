@@ -3,6 +3,8 @@
 //! The reader reports no errors. It returns `None` for invalid input, a duplicate key or deep nesting, and the caller then
 //! uses `serde_json`. Escapes and numbers other than small natural ones are decoded by `serde_json` too.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 use super::scan::plain_length;
@@ -15,6 +17,7 @@ pub fn read(bytes: &[u8], levels: usize) -> Option<Value> {
 }
 
 /// A position in JSON text.
+#[derive(Clone)]
 pub(crate) struct Reader<'t> {
     text: &'t str,
     at: usize,
@@ -51,6 +54,25 @@ impl<'t> Reader<'t> {
             return self.text.get(start..self.at - 1).map(str::to_owned);
         }
         self.escaped_string(start)
+    }
+
+    /// Like [`Self::string`], without a copy unless the string has escapes.
+    #[inline]
+    pub fn borrowed_string(&mut self) -> Option<Cow<'t, str>> {
+        let start = self.at;
+        self.at += plain_length(self.rest());
+        if self.next() == Some(b'"') {
+            return self.text.get(start..self.at - 1).map(Cow::Borrowed);
+        }
+        self.escaped_string(start).map(Cow::Owned)
+    }
+
+    /// Advances to the next byte that is not whitespace, and returns it without reading it.
+    #[inline]
+    pub fn peek(&mut self) -> Option<u8> {
+        let token = self.token()?;
+        self.at -= 1;
+        Some(token)
     }
 
     /// Advances past an object without whitespace whose values are all such objects. Returns its text.
@@ -194,7 +216,7 @@ impl<'t> Reader<'t> {
 
     /// Reads the next byte that is not whitespace.
     #[inline]
-    fn token(&mut self) -> Option<u8> {
+    pub fn token(&mut self) -> Option<u8> {
         loop {
             let byte = self.next()?;
             if !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {

@@ -1,78 +1,201 @@
-//! A JSON value beside its type's schema, written as a message: the way back from `message`.
+//! Converts JSON text to a message in one pass, without building a value.
+//!
+//! The fields of an object are written as they are read, and then moved into the order of their numbers.
+
+use std::ops::Range;
 
 use base64::Engine as _;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::numbers::{NumberedField, slots};
+use super::numbers::{Layout, NumberedField, Slot};
 use super::wire::{FieldWriter, Outcome};
-use crate::schema::{Leaf, Node, Type, type_by_id};
+use crate::json::Reader;
+use crate::schema::{Leaf, Node};
 use shoal_model::Timestamp;
 
-/// Writes the fields of `message` that an object of type `kind` has.
-pub(super) fn fields(out: &mut FieldWriter, message: &str, kind: &Type, object: &Map<String, Value>) -> Outcome<()> {
-    for (number, slot) in slots(message).ok_or("the schema of a type has no protobuf field numbers")? {
-        match slot {
-            NumberedField::Inline(inner) => out.message(*number, |out| fields(out, inner, kind, object))?,
-            NumberedField::Field { name, .. } => {
-                let Some(value) = object.get(*name).filter(|value| !value.is_null()) else { continue };
-                if super::is_schema_or_other(kind, name) {
-                    schema_or_other(out, *number, name, kind, value)?;
-                } else if let Some(entry) = kind.field(name) {
-                    field(out, *number, &entry.node, value)?;
+/// Maximum nesting of objects and lists, as in `serde_json`.
+const MAX_DEPTH: usize = 128;
+const MISFIT: &str = "a value does not match its type";
+const INVALID: &str = "the JSON is invalid or nested too deeply";
+const NO_NUMBERS: &str = "the schema of a type has no protobuf field numbers";
+
+/// The message of the object in `json`.
+pub(super) fn message(type_name: &str, json: &[u8]) -> Outcome<Vec<u8>> {
+    let mut encoder = Encoder {
+        json: Reader::new(str::from_utf8(json).map_err(|_| INVALID)?),
+        // Ordering the fields of the root takes a second copy.
+        writer: FieldWriter { out: Vec::with_capacity(2 * json.len()) },
+        spans: Vec::with_capacity(32),
+        depth_left: MAX_DEPTH,
+    };
+    encoder.object(Layout::of(type_name).ok_or(NO_NUMBERS)?)?;
+    if encoder.json.token().is_some() { Err(INVALID) } else { Ok(encoder.writer.out) }
+}
+
+/// A field's index in its layout, and its bytes in the output.
+type Span = (usize, Range<usize>);
+
+struct Encoder<'t> {
+    json: Reader<'t>,
+    writer: FieldWriter,
+    /// The fields of all open objects.
+    spans: Vec<Span>,
+    depth_left: usize,
+}
+
+impl Encoder<'_> {
+    fn object(&mut self, layout: &Layout) -> Outcome<()> {
+        let start = self.writer.out.len();
+        let first_span = self.spans.len();
+        let mut cursor = 0;
+        self.each_entry(|this, name| {
+            let known = layout.find(name, &mut cursor).and_then(|index| Some((index, layout.fields.get(index)?)));
+            let is_null = this.json.peek() == Some(b'n');
+            let Some((index, field)) = known.filter(|_| !is_null) else { return this.value().map(drop) };
+            let from = this.writer.out.len();
+            if field.is_schema_or_other {
+                this.nested(field.number, |this| this.schema_or_other(layout, field.name))?;
+            } else {
+                this.field(field, field.number, field.node())?;
+            }
+            this.spans.push((index, from..this.writer.out.len()));
+            Ok(())
+        })?;
+        let spans = self.spans.split_at_mut(first_span).1;
+        if layout.has_inline || !spans.is_sorted_by_key(|span| span.0) {
+            spans.sort_unstable_by_key(|span| (span.0, span.1.start));
+            let end = self.writer.out.len();
+            if layout.has_inline {
+                copy_slots(&mut self.writer, &layout.slots, spans);
+            } else {
+                spans.iter().for_each(|span| self.writer.out.extend_from_within(span.1.clone()));
+            }
+            self.writer.out.drain(start..end);
+        }
+        self.spans.truncate(first_span);
+        Ok(())
+    }
+
+    fn field(&mut self, field: &NumberedField, number: u64, node: &Node) -> Outcome<()> {
+        match node {
+            Node::List(item) => self.each(*b"[]", |this| this.one(field, number, item)),
+            Node::Map(item) => self.each_entry(|this, key| {
+                this.nested(number, |this| {
+                    this.writer.bytes(1, key.as_bytes());
+                    this.one(field, 2, item)
+                })
+            }),
+            node => self.one(field, number, node),
+        }
+    }
+
+    /// Writes a single value. A list in that position becomes a message of its items.
+    fn one(&mut self, field: &NumberedField, number: u64, node: &Node) -> Outcome<()> {
+        match node {
+            Node::Object(_) => self.nested(number, |this| this.object(field.inner().ok_or(NO_NUMBERS)?)),
+            Node::List(_) => self.nested(number, |this| this.field(field, 1, node)),
+            Node::Leaf(Leaf::String) => {
+                self.require(b'"')?;
+                self.writer.bytes(number, self.json.borrowed_string().ok_or(INVALID)?.as_bytes());
+                Ok(())
+            }
+            Node::Leaf(leaf) => {
+                // Managed fields are a large part of an object, and stay JSON.
+                let mut after = self.json.clone();
+                if *leaf == Leaf::AnyObject
+                    && let Some(text) = after.skip_tree(self.depth_left)
+                {
+                    self.json = after;
+                    return wrapped(&mut self.writer, number, |out| out.bytes(1, text));
                 }
+                let value = self.value()?;
+                scalar(&mut self.writer, number, *leaf, &value)
+            }
+            Node::Map(_) => Err("lists of maps are not supported"),
+        }
+    }
+
+    /// See the function of the same name in `message`.
+    fn schema_or_other(&mut self, layout: &Layout, name: &str) -> Outcome<()> {
+        match self.json.peek() {
+            Some(b'[') => self.each(*b"[]", |this| this.nested(2, |this| this.object(layout))),
+            Some(b'{') if name == "items" => self.nested(1, |this| this.object(layout)),
+            Some(b'{') => {
+                self.writer.varint(1, 1);
+                self.nested(2, |this| this.object(layout))
+            }
+            _ => {
+                let allows = self.value()?;
+                scalar(&mut self.writer, 1, Leaf::Bool, &allows)
             }
         }
     }
-    Ok(())
-}
 
-fn field(out: &mut FieldWriter, number: u64, node: &Node, value: &Value) -> Outcome<()> {
-    match node {
-        Node::List(item) => list(value)?.iter().try_for_each(|value| one(out, number, item, value)),
-        Node::Map(item) => object(value)?.iter().try_for_each(|(key, value)| {
-            out.message(number, |out| {
-                out.bytes(1, key.as_bytes());
-                one(out, 2, item, value)
-            })
-        }),
-        node => one(out, number, node, value),
+    fn nested(&mut self, number: u64, write: impl FnOnce(&mut Self) -> Outcome<()>) -> Outcome<()> {
+        let start = self.writer.open(number);
+        write(self)?;
+        self.writer.close(start);
+        Ok(())
+    }
+
+    /// Calls `read` with each key of an object, at the position of its value.
+    fn each_entry(&mut self, mut read: impl FnMut(&mut Self, &str) -> Outcome<()>) -> Outcome<()> {
+        self.each(*b"{}", |this| {
+            this.require(b'"')?;
+            let key = this.json.borrowed_string().ok_or(INVALID)?;
+            this.require(b':')?;
+            read(this, &key)
+        })
+    }
+
+    /// Calls `read` for each of the comma-separated items between two brackets.
+    fn each(&mut self, [open, close]: [u8; 2], mut read: impl FnMut(&mut Self) -> Outcome<()>) -> Outcome<()> {
+        self.require(open)?;
+        if self.json.peek() == Some(close) {
+            return self.require(close);
+        }
+        self.depth_left = self.depth_left.checked_sub(1).ok_or(INVALID)?;
+        let mut token = Some(b',');
+        while token == Some(b',') {
+            read(self)?;
+            token = self.json.token();
+        }
+        self.depth_left += 1;
+        if token == Some(close) { Ok(()) } else { Err(INVALID) }
+    }
+
+    fn require(&mut self, token: u8) -> Outcome<()> {
+        if self.json.token() == Some(token) { Ok(()) } else { Err(MISFIT) }
+    }
+
+    fn value(&mut self) -> Outcome<Value> {
+        self.json.value(self.depth_left).ok_or(INVALID)
     }
 }
 
-/// A single value. A list that is one is a message of its items.
-fn one(out: &mut FieldWriter, number: u64, node: &Node, value: &Value) -> Outcome<()> {
-    match node {
-        Node::Object(id) => {
-            let kind = type_by_id(*id).ok_or("a type has no schema")?;
-            out.message(number, |out| fields(out, &kind.name, kind, object(value)?))
+/// Appends the sorted `spans` of `slots`, each within its inline message. Returns the remaining spans.
+fn copy_slots<'s>(writer: &mut FieldWriter, slots: &[Slot], mut spans: &'s [Span]) -> &'s [Span] {
+    for (slot, number) in slots.iter().zip(0_u64..) {
+        match slot {
+            Slot::Unknown => {}
+            Slot::Field(index) => {
+                while let Some((span, rest)) = spans.split_first().filter(|(span, _)| span.0 == *index) {
+                    writer.out.extend_from_within(span.1.clone());
+                    spans = rest;
+                }
+            }
+            Slot::Inline(inner) => {
+                let start = writer.open(number);
+                spans = copy_slots(writer, inner, spans);
+                writer.close(start);
+            }
         }
-        Node::List(_) => out.message(number, |out| field(out, 1, node, value)),
-        Node::Leaf(leaf) => scalar(out, number, *leaf, value),
-        Node::Map(_) => Err("lists of maps are not supported"),
     }
-}
-
-/// See the function of the same name in `message`.
-fn schema_or_other(out: &mut FieldWriter, number: u64, name: &str, kind: &Type, value: &Value) -> Outcome<()> {
-    let schema =
-        |out: &mut FieldWriter, at, value| out.message(at, |out| fields(out, &kind.name, kind, object(value)?));
-    out.message(number, |out| match value {
-        Value::Bool(allows) => {
-            out.varint(1, u64::from(*allows));
-            Ok(())
-        }
-        Value::Array(schemas) => schemas.iter().try_for_each(|value| schema(out, 2, value)),
-        value if name == "items" => schema(out, 1, value),
-        value => {
-            out.varint(1, 1);
-            schema(out, 2, value)
-        }
-    })
+    spans
 }
 
 fn scalar(out: &mut FieldWriter, number: u64, leaf: Leaf, value: &Value) -> Outcome<()> {
     match (leaf, value) {
-        (Leaf::String, Value::String(text)) => out.bytes(number, text.as_bytes()),
         (Leaf::Bytes, Value::String(text)) => {
             let bytes =
                 base64::engine::general_purpose::STANDARD.decode(text).map_err(|_| "a string is not valid base64")?;
@@ -113,22 +236,12 @@ fn scalar(out: &mut FieldWriter, number: u64, leaf: Leaf, value: &Value) -> Outc
 
 /// A scalar that is a message in protobuf.
 fn wrapped(out: &mut FieldWriter, number: u64, write: impl FnOnce(&mut FieldWriter)) -> Outcome<()> {
-    out.message(number, |out| {
-        write(out);
-        Ok(())
-    })
+    let start = out.open(number);
+    write(out);
+    out.close(start);
+    Ok(())
 }
-
-const MISFIT: &str = "a value does not match its type";
 
 fn integer(value: &serde_json::Number) -> Outcome<u64> {
     value.as_i64().map(i64::cast_unsigned).ok_or(MISFIT)
-}
-
-fn list(value: &Value) -> Outcome<&Vec<Value>> {
-    value.as_array().ok_or(MISFIT)
-}
-
-fn object(value: &Value) -> Outcome<&Map<String, Value>> {
-    value.as_object().ok_or(MISFIT)
 }

@@ -3,10 +3,9 @@
 use base64::Engine as _;
 use serde_json::{Map, Value};
 
-use super::is_schema_or_other;
-use super::numbers::{NumberedField, slot};
+use super::numbers::{Layout, NumberedField, Slot};
 use super::wire::{FieldReader, Outcome, WireValue, text};
-use crate::schema::{Leaf, Node, Type, type_by_id};
+use crate::schema::{Leaf, Node};
 use shoal_document::bounds::Limits;
 use shoal_model::{Timestamp, json_text};
 
@@ -35,23 +34,34 @@ impl Walk {
         Self { is_dry_run: true, ..Self::new(limits) }
     }
 
-    /// Adds the fields of `message` to an object of type `kind`.
-    pub fn fields(&mut self, message: &str, kind: &Type, bytes: &[u8], out: &mut Map<String, Value>) -> Outcome<()> {
+    /// Adds the fields of a message to an object. Without a layout, all fields are unknown.
+    pub fn fields(&mut self, layout: Option<&Layout>, bytes: &[u8], out: &mut Map<String, Value>) -> Outcome<()> {
+        self.slots(layout, layout.map(|layout| layout.slots.as_slice()).unwrap_or_default(), bytes, out)
+    }
+
+    fn slots(
+        &mut self,
+        layout: Option<&Layout>,
+        slots: &[Slot],
+        bytes: &[u8],
+        out: &mut Map<String, Value>,
+    ) -> Outcome<()> {
         self.depth_left = self.depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
         let mut fields = FieldReader::new(bytes);
         while let Some((number, raw)) = fields.field()? {
             self.count()?;
-            match slot(message, number) {
-                Some(NumberedField::Inline(inner)) => self.fields(inner, kind, bytes_of(raw)?, out)?,
-                Some(NumberedField::Field { name, keeps_zero }) => {
-                    if is_schema_or_other(kind, name) {
-                        let value = self.schema_or_other(kind, bytes_of(raw)?)?;
-                        out.insert((*name).to_owned(), value);
-                    } else if let Some(entry) = kind.field(name) {
-                        self.field(name, &entry.node, *keeps_zero, raw, out)?;
+            match usize::try_from(number).ok().and_then(|number| slots.get(number)) {
+                Some(Slot::Inline(inner)) => self.slots(layout, inner, bytes_of(raw)?, out)?,
+                Some(Slot::Field(index)) => {
+                    let field = layout.and_then(|layout| layout.fields.get(*index)).ok_or("a field has no schema")?;
+                    if field.is_schema_or_other {
+                        let value = self.schema_or_other(layout, bytes_of(raw)?)?;
+                        out.insert(field.name.to_owned(), value);
+                    } else {
+                        self.field(field, raw, out)?;
                     }
                 }
-                None => {}
+                Some(Slot::Unknown) | None => {}
             }
         }
         self.depth_left += 1;
@@ -59,7 +69,7 @@ impl Walk {
     }
 
     /// A schema within a schema, or what may stand in its place: a yes or no, or a list of schemas.
-    fn schema_or_other(&mut self, kind: &Type, bytes: &[u8]) -> Outcome<Value> {
+    fn schema_or_other(&mut self, layout: Option<&Layout>, bytes: &[u8]) -> Outcome<Value> {
         let (mut allows, mut schemas) = (false, Vec::new());
         let mut fields = FieldReader::new(bytes);
         while let Some((_, raw)) = fields.field()? {
@@ -68,7 +78,7 @@ impl Walk {
                 allows = value != 0;
             } else {
                 let mut schema = Map::new();
-                self.fields(&kind.name, kind, bytes_of(raw)?, &mut schema)?;
+                self.fields(layout, bytes_of(raw)?, &mut schema)?;
                 schemas.extend(self.admit_item(1)?.then_some(Value::Object(schema)));
             }
         }
@@ -108,30 +118,24 @@ impl Walk {
         if size.depth > self.depth_left { Err(TOO_DEEP) } else { Ok(Some(Value::Object(Map::new()))) }
     }
 
-    fn field(
-        &mut self,
-        name: &str,
-        node: &Node,
-        keeps: bool,
-        raw: WireValue,
-        out: &mut Map<String, Value>,
-    ) -> Outcome<()> {
+    fn field(&mut self, field: &NumberedField, raw: WireValue, out: &mut Map<String, Value>) -> Outcome<()> {
+        let NumberedField { name, keeps_zero: keeps, .. } = *field;
         let known_fields = out.len();
-        match node {
+        match field.node() {
             Node::List(item) => {
-                let value = self.value(item, raw)?.unwrap_or_default();
+                let value = self.value(field, item, raw)?.unwrap_or_default();
                 if let Value::Array(items) = out.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
                     items.extend(self.admit_item(1)?.then_some(value));
                 }
             }
             Node::Map(item) => {
-                let (key, value) = self.entry(item, bytes_of(raw)?)?;
+                let (key, value) = self.entry(field, item, bytes_of(raw)?)?;
                 if let Value::Object(entries) = out.entry(name).or_insert_with(|| Value::Object(Map::new())) {
                     entries.extend(self.admit_item(2)?.then_some((key, value)));
                 }
             }
             node => {
-                if let Some(value) = self.value(node, raw)?.filter(|value| keeps || !is_zero(value)) {
+                if let Some(value) = self.value(field, node, raw)?.filter(|value| keeps || !is_zero(value)) {
                     out.insert(name.to_owned(), value);
                 }
             }
@@ -140,7 +144,7 @@ impl Walk {
     }
 
     /// An entry of a map: a message of a key and a value.
-    fn entry(&mut self, node: &Node, bytes: &[u8]) -> Outcome<(String, Value)> {
+    fn entry(&mut self, field: &NumberedField, node: &Node, bytes: &[u8]) -> Outcome<(String, Value)> {
         let (mut key, mut value) = (String::new(), WireValue::Bytes(&[]));
         let mut fields = FieldReader::new(bytes);
         while let Some((number, raw)) = fields.field()? {
@@ -150,32 +154,31 @@ impl Walk {
                 _ => {}
             }
         }
-        Ok((key, self.value(node, value)?.unwrap_or_default()))
+        Ok((key, self.value(field, node, value)?.unwrap_or_default()))
     }
 
     /// A list that is a single value: a message of its items.
-    fn items(&mut self, node: &Node, bytes: &[u8]) -> Outcome<Value> {
+    fn items(&mut self, field: &NumberedField, node: &Node, bytes: &[u8]) -> Outcome<Value> {
         let (mut items, mut fields) = (Vec::new(), FieldReader::new(bytes));
         while let Some((_, raw)) = fields.field()? {
             self.count()?;
-            let value = self.value(node, raw)?.unwrap_or_default();
+            let value = self.value(field, node, raw)?.unwrap_or_default();
             items.extend(self.admit_item(1)?.then_some(value));
         }
         Ok(items.into())
     }
 
     /// A single value; `None` where it says that it is unset.
-    fn value(&mut self, node: &Node, raw: WireValue) -> Outcome<Option<Value>> {
+    fn value(&mut self, field: &NumberedField, node: &Node, raw: WireValue) -> Outcome<Option<Value>> {
         match node {
-            Node::Object(id) => {
-                let kind = type_by_id(*id).ok_or("a type has no schema")?;
+            Node::Object(_) => {
                 let mut object = Map::new();
-                self.fields(&kind.name, kind, bytes_of(raw)?, &mut object)?;
+                self.fields(field.inner(), bytes_of(raw)?, &mut object)?;
                 Ok(Some(Value::Object(object)))
             }
             Node::Leaf(Leaf::Any | Leaf::AnyObject) => self.raw_json(first(bytes_of(raw)?)?),
             Node::Leaf(leaf) => scalar(*leaf, raw),
-            Node::List(item) => self.items(item, bytes_of(raw)?).map(Some),
+            Node::List(item) => self.items(field, item, bytes_of(raw)?).map(Some),
             Node::Map(_) => Err("lists of maps are not supported"),
         }
     }

@@ -85,7 +85,7 @@ fn message(number: u8, content: &[u8]) -> Vec<u8> {
 #[test]
 fn every_kind_that_can_be_created_has_its_field_numbers() {
     for row in crate::resource::TABLE.iter().filter(|row| row.verbs.contains(&crate::resource::Verb::Create)) {
-        assert!(numbers::slot(row.type_name, 1).is_some(), "{}", row.type_name);
+        assert!(matches!(Layout::of(row.type_name).unwrap().slots[1], numbers::Slot::Field(_)), "{}", row.type_name);
     }
 }
 
@@ -113,7 +113,7 @@ fn an_object_reads_the_same_after_it_was_written() {
         },
         "spec": {
             "containers": [{
-                "name": "c", "image": "i", "command": ["sh", "", "x".repeat(300)],
+                "name": "c", "image": "i", "command": ["sh", "", "x".repeat(300), "\"é\n".repeat(5000)],
                 "resources": { "limits": { "cpu": "500m", "memory": "1Gi" } },
                 "livenessProbe": { "httpGet": { "port": 8080, "path": "/" }, "periodSeconds": 10 },
                 "readinessProbe": { "tcpSocket": { "port": "web" } },
@@ -155,5 +155,27 @@ fn a_value_that_does_not_fit_its_type_is_an_error() {
         let pod = json!({ "spec": spec }).to_string();
         let error = encode("io.k8s.api.core.v1.Pod", pod.as_bytes()).unwrap_err();
         assert_eq!(error.code, 500, "{pod}");
+    }
+}
+
+#[test]
+fn encoding_orders_fields_by_number_whatever_the_form_of_the_json() {
+    let volume = message(1, &[message(1, b"v"), message(2, &message(2, b""))].concat());
+    let container = message(2, &[message(1, b"c"), message(2, b"i"), message(10, &message(1, b""))].concat());
+    let managed = [vec![0x8a, 1, 14], message(7, &message(1, br#"{"f:a":{}}"#))].concat();
+    let expected = [message(1, &managed), message(2, &[volume, container].concat())].concat();
+    let metadata = json!({ "managedFields": [{ "fieldsV1": { "f:a": {} } }], "name": null });
+    let spec = json!({
+        "containers": [{ "image": "i", "livenessProbe": {}, "name": "c", "ports": [] }],
+        "unknown": [{}],
+        "volumes": [{ "emptyDir": {}, "name": "v" }],
+    });
+    for text in [
+        format!(r#"{{"metadata":{metadata},"spec":{spec}}}"#),
+        format!(r#" {{ "sp\u0065c" : {spec:#} , "metadata": {metadata:#} }}"#),
+    ] {
+        let encode_pod = |json: &[u8]| encode("io.k8s.api.core.v1.Pod", json);
+        assert_eq!(encode_pod(text.as_bytes()).unwrap(), expected, "{text}");
+        assert!((0..text.len()).all(|length| encode_pod(&text.as_bytes()[..length]).is_err()));
     }
 }

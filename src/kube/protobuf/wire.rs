@@ -105,16 +105,26 @@ impl FieldWriter {
         self.number(length as u64);
     }
 
-    /// A message, whose fields `write` writes.
-    pub fn message(&mut self, number: u64, write: impl FnOnce(&mut Self) -> Outcome<()>) -> Outcome<()> {
-        self.number(number << 3 | 2);
-        let start = self.out.len();
-        write(self)?;
-        // Its length comes before it, and takes as many bytes as it needs.
-        let mut length = Self::default();
-        length.number((self.out.len() - start) as u64);
-        self.out.splice(start..start, length.out);
-        Ok(())
+    /// Begins a message, and returns the offset of its content for [`Self::close`].
+    pub fn open(&mut self, number: u64) -> usize {
+        self.head(number, 0);
+        self.out.len()
+    }
+
+    /// Sets the length of the message that begins at `start`. A length of several bytes moves the content.
+    pub fn close(&mut self, start: usize) {
+        let end = self.out.len();
+        let length = end - start;
+        let mut first = (length & 0x7f) as u8;
+        if length > 0x7f {
+            first |= 0x80;
+            self.number((length >> 7) as u64);
+            let added = self.out.len() - end;
+            self.out.split_at_mut(start).1.rotate_right(added);
+        }
+        if let Some(byte) = self.out.get_mut(start - 1) {
+            *byte = first;
+        }
     }
 
     fn number(&mut self, mut value: u64) {

@@ -53,7 +53,7 @@ impl WatchEvent {
     }
 
     /// The record that it is about; `None` if its JSON was generated for this watch.
-    pub(super) fn record(&self) -> Option<&Arc<Record>> {
+    pub fn record(&self) -> Option<&Arc<Record>> {
         match &self.object {
             EventObject::Json(_) => None,
             EventObject::Existing(record) | EventObject::Changed(record) => Some(record),
