@@ -4,6 +4,7 @@
 //! Rooms: `route` where a connection ends, `pass` its bytes on the way to another node; `quic` HTTP/3;
 //! `share` how many connections one address may have; `certificate` ends connections with their client certificate.
 
+mod batch;
 mod certificate;
 pub mod kubelet;
 mod limits;
@@ -27,7 +28,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -35,6 +36,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::batch::{BatchedStream, RequestExecutor};
 use self::certificate::ConnectedClient;
 use self::limits::{DRAIN_TIMEOUT, HEAD_TIMEOUT, MAX_HEAD_BYTES};
 use self::revocable::Revocable;
@@ -221,16 +223,19 @@ impl Face {
         let clock = Arc::clone(&self.service.registry.world().clock);
         let client = ConnectedClient::new(certificate, client, until.clone(), Arc::clone(&self.routes), clock);
         let stream = Revocable::new(stream, Box::pin(Arc::clone(&client).closed()));
+        let executor = RequestExecutor::default();
+        let stream = BatchedStream::new(stream, &executor);
+        let builder = builder(executor.clone());
         let api = Arc::clone(&self.service);
         let service = service_fn(move |request: Request<Incoming>| {
+            executor.announce(request.method(), request.uri());
             let (face, client) = (self.clone(), Arc::clone(&client));
             async move {
                 let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
                 Ok::<_, std::convert::Infallible>(face.answer(request, client.peer()).await)
             }
         });
-        let builder = builder();
-        let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut serving = std::pin::pin!(serving);
         let ended = async {
             tokio::select! {
@@ -241,7 +246,12 @@ impl Face {
                 }
             }
         };
-        if let Err(error) = ended.await {
+        let ended = std::pin::pin!(ended);
+        let ended = match stream.drive(ended).await {
+            Ok(ended) => ended,
+            Err(error) => return tracing::debug!(%address, %error, "failed to write to a connection"),
+        };
+        if let Err(error) = ended {
             tracing::debug!(%address, error, "connection ended");
             if let Some(fault) = error.downcast_ref().and_then(fault_of) {
                 api.refusals.refused(Some(address.ip()), fault, api.registry.world().clock.now());
@@ -275,8 +285,8 @@ fn alt_svc(port: u16) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("h3=\":{port}\"; ma=86400")).ok()
 }
 
-fn builder() -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+fn builder(executor: RequestExecutor) -> Builder<RequestExecutor> {
+    let mut builder = Builder::new(executor);
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -6,6 +6,7 @@ use bytes::Buf;
 use futures::{SinkExt, StreamExt};
 use http::Version;
 use http_body_util::Full;
+use hyper_util::rt::TokioExecutor;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
