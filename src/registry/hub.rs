@@ -21,8 +21,8 @@ use shoal_store::watch::Batch;
 use shoal_store::{Change, Error, Record, Store, Watch};
 use shoal_world::task::{RestartPolicy, Tasks};
 
-/// In place of a revision: nothing waits.
-const NOTHING: u64 = u64::MAX;
+/// Capacity of an inbox. A watch whose inbox is full reads all changes from the first revision in it.
+const MAX_REVISIONS: usize = 64;
 
 /// One task follows each resource that somebody selects from.
 pub struct WatchHub {
@@ -70,8 +70,8 @@ struct Followed {
 }
 
 struct Inbox {
-    /// The first revision that concerns the watch since it last looked.
-    first: AtomicU64,
+    /// The revisions that concern the watch since it last looked, in ascending order.
+    revisions: Mutex<Vec<Revision>>,
     wake: Notify,
 }
 
@@ -82,6 +82,8 @@ pub struct HubEntry {
     inbox: Arc<Inbox>,
     /// Whether the history may hold something for it that the inbox does not say.
     behind: bool,
+    /// Revisions that were taken from the inbox and not yet read.
+    unread: Vec<Revision>,
 }
 
 impl WatchHub {
@@ -114,7 +116,7 @@ impl WatchHub {
                 followed
             }
         };
-        let inbox = Arc::new(Inbox { first: AtomicU64::new(NOTHING), wake: Notify::new() });
+        let inbox = Arc::new(Inbox { revisions: Mutex::default(), wake: Notify::new() });
         let number = followed.numbers.fetch_add(1, SeqCst);
         let mut index = followed.index.lock();
         index.entry(term.clone()).or_default().entry(value.to_owned()).or_default().insert(number, Arc::clone(&inbox));
@@ -124,7 +126,13 @@ impl WatchHub {
         if let Some(matcher) = matcher {
             matcher.spawn(&self.tasks);
         }
-        Ok(Some(HubEntry { followed, place: (term, value.to_owned(), number), inbox, behind: true }))
+        Ok(Some(HubEntry {
+            followed,
+            place: (term, value.to_owned(), number),
+            inbox,
+            behind: true,
+            unread: Vec::new(),
+        }))
     }
 }
 
@@ -183,7 +191,13 @@ impl Followed {
     /// Wakes the watches that select the object as it is, or as it was.
     fn tell(&self, resource: &Resource, change: &Change) {
         let wake = |(_, inbox): (&u64, &Arc<Inbox>)| {
-            if inbox.first.fetch_min(change.revision().0, SeqCst) == NOTHING {
+            let mut revisions = inbox.revisions.lock();
+            let was_empty = revisions.is_empty();
+            if revisions.len() < MAX_REVISIONS && revisions.last() != Some(&change.revision()) {
+                revisions.push(change.revision());
+            }
+            drop(revisions);
+            if was_empty {
                 inbox.wake.notify_one();
             }
         };
@@ -231,6 +245,11 @@ impl HubEntry {
             if ended {
                 return watch.next().await;
             }
+            if !self.unread.is_empty() {
+                let batch = watch.read_revisions(&self.unread)?;
+                self.unread.clear();
+                return Ok(batch);
+            }
             if !self.behind {
                 self.inbox.wake.notified().await;
             } else if let Some(batch) = watch.poll()? {
@@ -243,14 +262,17 @@ impl HubEntry {
 
     /// Moves `watch` past what the hub has found not to concern it.
     pub fn skip(&mut self, watch: &mut Watch) {
-        if self.behind {
+        if self.behind || !self.unread.is_empty() {
             return;
         }
         // In this order: a change is told before it counts as matched.
         let matched = self.followed.matched.load(SeqCst);
-        let first = self.inbox.first.swap(NOTHING, SeqCst);
-        self.behind = first != NOTHING;
-        watch.skip_to(Revision(if self.behind { first.saturating_sub(1) } else { matched }));
+        let revisions = std::mem::take(&mut *self.inbox.revisions.lock());
+        watch.skip_to(Revision(revisions.first().map_or(matched, |first| first.0.saturating_sub(1))));
+        self.behind = revisions.len() == MAX_REVISIONS;
+        if !self.behind {
+            self.unread = revisions;
+        }
     }
 }
 

@@ -112,6 +112,27 @@ impl Watch {
         }
     }
 
+    /// Reads only these ascending revisions, for a caller that knows that those between them are of no interest.
+    ///
+    /// # Errors
+    /// As [`Self::poll`].
+    pub fn read_revisions(&mut self, revisions: &[Revision]) -> Result<Batch, Error> {
+        let state = self.state.read();
+        if state.replaced() != self.replaced {
+            return Err(Error::Compacted { oldest: state.compacted() });
+        }
+        let mut batch = Batch { changes: Vec::new(), revision: self.reached };
+        for revision in revisions {
+            if *revision > batch.revision {
+                let (changes, reached) = state.changes(&self.scope, Revision(revision.0 - 1), 1)?;
+                batch.changes.extend(changes);
+                batch.revision = reached;
+            }
+        }
+        self.reached = batch.revision;
+        Ok(batch)
+    }
+
     /// What there is now; `None` where the caller must wait.
     ///
     /// # Errors

@@ -228,3 +228,19 @@ async fn a_watch_misses_nothing_when_the_hub_task_panics() {
     assert_eq!(story(&watch.take(1).await), ["DELETED a"]);
     assert_eq!(story(&later.take(2).await), ["ADDED a", "DELETED a"]);
 }
+
+#[tokio::test]
+async fn watch_in_the_hub_misses_nothing_when_its_inbox_overflows() {
+    let api = TestApi::start().await;
+    let mut watch = api.watch(&format!("{MAPS}?watch=1&labelSelector=v%3D1")).await;
+    for count in [3_usize, 70, 2] {
+        // The watch catches up, and then relies on its inbox.
+        assert!(futures::FutureExt::now_or_never(watch.take(1)).is_none());
+        for nth in 0..count {
+            api.ok("POST", MAPS, config_map(&format!("a-{count}-{nth}"), "1")).await;
+            api.ok("POST", MAPS, config_map(&format!("b-{count}-{nth}"), "2")).await;
+        }
+        let expected: Vec<String> = (0..count).map(|nth| format!("ADDED a-{count}-{nth}")).collect();
+        assert_eq!(story(&watch.take(count).await), expected);
+    }
+}
