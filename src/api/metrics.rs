@@ -1,6 +1,7 @@
 //! Counts and times of requests, in Prometheus' text form.
 
 use std::fmt::Write;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
@@ -24,7 +25,7 @@ const EXPIRY_BUCKETS: [f64; 14] =
     [0.0, 0.5, 1.0, 2.0, 6.0, 12.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2_160.0, 4_320.0, 8_640.0];
 
 /// The labels of a request, as in kube-apiserver. Every value is from a bounded set.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, EncodeLabelSet)]
 pub struct Labels {
     /// The HTTP method, or `LIST`, `WATCH`, `APPLY` or `CONNECT`.
     pub verb: &'static str,
@@ -40,6 +41,14 @@ pub struct Labels {
     pub scope: &'static str,
     /// Always `apiserver`.
     pub component: &'static str,
+}
+
+/// Each request looks up three series. Few series have the same verb and resource.
+impl Hash for Labels {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write(self.verb.as_bytes());
+        state.write(self.resource.as_bytes());
+    }
 }
 
 type LabelsWithCode = (Labels, [(&'static str, u16); 1]);

@@ -19,6 +19,8 @@ pub fn response(content_type: &'static str, bytes: impl Into<Bytes>) -> Response
 /// An answer with any body.
 pub fn typed(content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
+    // The filters, the listener and hyper add six more.
+    response.headers_mut().reserve(8);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
     // Logs are written by pods: no browser may take them for a page of the API's origin.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use http::Response;
-use http::header::HeaderValue;
+use http::header::{HeaderName, HeaderValue};
 
 use super::chain::Filter;
 use super::context::RequestContext;
@@ -15,6 +15,9 @@ use shoal_kube::status::Status;
 use shoal_plan::flow::{Flow, FlowRequest, Flows};
 use shoal_registry::identity::MASTERS;
 use shoal_view::ObjectCache;
+
+const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
+const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
 /// Sets `RequestContext::flow`. Long-running requests, health checks and exempt levels take no seat.
 pub struct FairnessFilter {
@@ -53,8 +56,8 @@ impl Filter for FairnessFilter {
     fn leave(&self, context: &RequestContext<'_>, response: Option<&mut Response<Body>>) {
         let (Some(flow), Some(response)) = (&context.flow, response) else { return };
         if let (Ok(schema), Ok(level)) = (HeaderValue::from_str(&flow.schema), HeaderValue::from_str(&flow.level.uid)) {
-            response.headers_mut().insert("x-kubernetes-pf-flowschema-uid", schema);
-            response.headers_mut().insert("x-kubernetes-pf-prioritylevel-uid", level);
+            response.headers_mut().insert(SCHEMA_UID, schema);
+            response.headers_mut().insert(LEVEL_UID, level);
         }
     }
 }

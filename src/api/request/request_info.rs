@@ -196,10 +196,12 @@ impl<'a> Segments<'a> {
     /// An empty segment is not skipped: it is usually an unset variable, and the path without it has another target.
     fn take(&mut self) -> Option<String> {
         let unread = self.rest.strip_prefix('/').filter(|unread| !unread.is_empty())?;
-        let (segment, rest) = unread.split_at(unread.find('/').unwrap_or(unread.len()));
+        let (segment, rest) = unread.split_at(unread.bytes().position(|byte| byte == b'/').unwrap_or(unread.len()));
         self.rest = rest;
-        let segment = percent_decode(segment, false);
-        self.is_well_formed &= !matches!(&*segment, "" | "." | "..") && !segment.contains(['/', '%', '\0']);
+        let is_plain = |text: &str| !text.bytes().any(|byte| matches!(byte, b'/' | b'%' | 0));
+        let was_plain = is_plain(segment);
+        let segment = if was_plain { segment.to_owned() } else { percent_decode(segment, false) };
+        self.is_well_formed &= !matches!(&*segment, "" | "." | "..") && (was_plain || is_plain(&segment));
         Some(segment)
     }
 }
