@@ -37,6 +37,9 @@ pub use self::replay::Replay;
 type Entry = openraft::Entry<Types>;
 type Membership = StoredMembership<u64, Peer>;
 
+/// Watchers are woken after this many entries, even if more are ready to be applied.
+const MAX_UNPUBLISHED: u64 = 32;
+
 /// The consensus layer's part of a state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Applied {
@@ -72,6 +75,8 @@ pub struct StateMachine {
     witness: Witnessed,
     /// The feature level that this replica can take part in.
     able: u32,
+    /// The revision at which watchers were last woken, if a later one is applied.
+    unpublished_since: Option<Revision>,
 }
 
 impl StateMachine {
@@ -107,6 +112,7 @@ impl StateMachine {
             prepared: Arc::default(),
             witness: Witnessed::default(),
             able: level::OWN,
+            unpublished_since: None,
         })
     }
 
@@ -182,6 +188,25 @@ impl StateMachine {
         self.log.durable(index).await
     }
 
+    /// Wakes the watchers. The only voter applies one entry at a time, so that waits for the last entry of a sync.
+    fn publish(&mut self, last: LogId) {
+        let now = revision_of(&last);
+        let before = self.unpublished_since.take().unwrap_or_else(|| *self.revision.borrow());
+        let is_deferred = now.0.saturating_sub(before.0) < MAX_UNPUBLISHED && self.log.is_applicable(last.index + 1);
+        self.revision.send_if_modified(|revision| {
+            *revision = now;
+            !is_deferred
+        });
+        if is_deferred {
+            self.unpublished_since = Some(before);
+            return;
+        }
+        self.wakes.tell(&self.state, before, now);
+        if self.applied.lock().membership.membership().nodes().nth(1).is_none() {
+            self.log.release_applied(last.index);
+        }
+    }
+
     fn apply_one(&self, state: &mut Mvcc, applied: &mut Applied, entry: &Entry) -> ApplyResult {
         if let EntryPayload::Normal(LogCommand::Compact(at)) = &entry.payload {
             self.pins.keep(state, *at);
@@ -239,12 +264,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if let Some(error) = self.unreadable() {
             return Err(StorageIOError::apply(last, &error).into());
         }
-        let now = revision_of(&last);
-        let before = self.revision.send_replace(now);
-        self.wakes.tell(&self.state, before, now);
-        if self.applied.lock().membership.membership().nodes().nth(1).is_none() {
-            self.log.release_applied(last.index);
-        }
+        self.publish(last);
         Ok(replies)
     }
 

@@ -63,3 +63,14 @@ async fn a_whole_copy_at_the_same_revision_has_watchers_list_again() {
         assert!(matches!(heard, Err(Error::Compacted { .. })));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_is_woken_for_the_first_entry_of_a_shared_sync() {
+    let store = Store::open(small(Driver::Task), simulated(&SimDisk::new(4), 4)).await.unwrap();
+    let mut waiting = store.watch(Scope::resource(PODS, None), store.revision()).unwrap();
+    assert!(tokio::time::timeout(Duration::from_secs(1), waiting.next()).await.is_err());
+    let txns = [put("a", Expect::Any), Txn::default(), Txn::default()];
+    futures::future::try_join_all(txns.map(|txn| store.commit(txn))).await.unwrap();
+    let batch = tokio::time::timeout(Duration::from_secs(1), waiting.next()).await.unwrap().unwrap();
+    assert_eq!(batch.changes.len(), 1);
+}

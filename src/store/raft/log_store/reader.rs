@@ -88,6 +88,11 @@ impl LogStore {
         Err(io::Error::other("the log entries were truncated or compacted during the read"))
     }
 
+    /// Whether entry `index` is committed and durable, so that the state machine will apply it without waiting.
+    pub fn is_applicable(&self, index: u64) -> bool {
+        index <= self.committed() && index < self.shared.durable.borrow().next
+    }
+
     /// The name of entry `index`, where it is here.
     pub fn id_at(&self, index: u64) -> Option<LogId> {
         let memory = self.memory.lock();
