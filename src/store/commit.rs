@@ -1,7 +1,5 @@
 //! Commits: a transaction is proposed until an answer comes or the patience ends, and done once (see `once`).
 
-use std::time::Duration;
-
 use futures::future::BoxFuture;
 use openraft::{Entry, EntryPayload};
 
@@ -10,9 +8,10 @@ use super::contacts::TERM_FENCE;
 use super::dedup::TxnId;
 use super::forward::{ForwardTarget, Search};
 use super::handle::{COMMIT_BYTES, DELETE_ROOM, TXN_BYTES};
+use super::log::MAX_SEGMENT_BYTES;
 use super::mvcc::{self, Refusal};
 use super::raft::peers::{PeerAnswer, PeerRequest, never_arrived};
-use super::raft::{ApplyResult, LogCommand, Types};
+use super::raft::{ApplyResult, LogCommand, Types, revision_of};
 use super::writer::Space;
 use super::{Committed, Driver, Error, Op, OpAction, Store, Txn};
 use shoal_fault::fault;
@@ -23,9 +22,6 @@ const OP_OVERHEAD: usize = 256;
 
 /// Bound on each part of a new key, in bytes. Kubernetes has none for the names of roles and events.
 const KEY_PART_BYTES: usize = super::table::MAX_KEY_BYTES / 4;
-
-/// The longest time that a commit waits for the other requests of its thread.
-const GATHER_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// What came of one attempt.
 enum Attempt {
@@ -59,22 +55,12 @@ impl Store {
             let bytes = u32::try_from(size).map_err(|_| Error::Invalid)?;
             let _one = self.inner.commits.try_acquire().map_err(|_| Error::Busy)?;
             let _bytes = self.inner.bytes.acquire_many(bytes).await.map_err(|_| Error::Unavailable)?;
-            self.gather().await;
             let ticket = self.inner.tickets.issue(self.revision());
             if txn.fence.as_ref().is_some_and(|fence| fence.actor == TERM_FENCE) {
                 return self.commit_in_term(ticket, txn, size).await;
             }
             self.commit_once(ticket, txn, size).await.map_err(|error| self.explained(error))
         })
-    }
-
-    /// Lets the other runnable tasks of this thread reach their commits, so that all are proposed together and share a
-    /// sync. It returns at once on an idle thread. No other thread can take over a task that has yielded, so the timeout
-    /// frees it from a thread that computes for long.
-    async fn gather(&self) {
-        if self.inner.driver == Driver::Thread {
-            let _ = tokio::time::timeout(GATHER_TIMEOUT, tokio::task::yield_now()).await;
-        }
     }
 
     #[fault("retry-as-new", unsure = true => (unsure, ticket) = (true, self.inner.tickets.issue(self.revision())))]
@@ -85,7 +71,7 @@ impl Store {
         let mut why = Error::Unavailable;
         loop {
             let attempt = match search.next().await {
-                Ok(ForwardTarget::Here) => match search.here(self.commit_here(ticket, &txn, size)).await {
+                Ok(ForwardTarget::Here) => match search.here(self.commit_grouped(ticket, &txn, size)).await {
                     Some(attempt) => attempt,
                     None => Attempt::Unsure,
                 },
@@ -138,6 +124,20 @@ impl Store {
             Some(Attempt::Missed(_)) => PeerAnswer::NotLeader(self.leader()),
             Some(Attempt::Forgotten(now)) => PeerAnswer::Forgotten(now),
             Some(Attempt::Unsure) | None => PeerAnswer::Failed,
+        }
+    }
+
+    /// Like [`Self::commit_here`], together with concurrent commits. The simulator has no threads to wake.
+    async fn commit_grouped(&self, ticket: TxnId, txn: &Txn, size: usize) -> Attempt {
+        if self.inner.driver == Driver::Task {
+            return self.commit_here(ticket, txn, size).await;
+        }
+        if let Err(error) = self.check_room(txn, size).await {
+            return Attempt::Refused(error);
+        }
+        match self.inner.forward.proposals.propose(LogCommand::Once(ticket, txn.clone())).await {
+            Some(Ok(response)) => said(revision_of(&response.log_id), response.data),
+            Some(Err(_)) | None => Attempt::Unsure,
         }
     }
 
@@ -247,3 +247,4 @@ pub(super) fn weigh(txn: &Txn) -> usize {
 }
 
 const _: () = assert!(TXN_BYTES <= COMMIT_BYTES);
+const _: () = assert!(COMMIT_BYTES as u64 <= MAX_SEGMENT_BYTES / 3 * 2);

@@ -1,6 +1,7 @@
 //! Keeps history and log within their bounds, and notices the store's end. Sleeps while nothing is written.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -11,6 +12,7 @@ use super::Error;
 use super::background::Background;
 use super::handle::Inner;
 use super::history_marks::HistoryMarks;
+use super::log::MAX_SEGMENT_BYTES;
 use super::mvcc::Mvcc;
 use super::open::StoreOptions;
 use super::pins::Pins;
@@ -105,19 +107,29 @@ impl Compactor {
             let _ = self.consensus.while_leading(self.consensus.propose(LogCommand::Compact(revision))).await;
         }
         let is_full = self.shared.space.lock().full;
-        let due = if is_full { self.options.segment_bytes } else { u64::MAX }.min(self.options.snapshot_bytes);
+        let segment_bytes = self.options.segment_bytes.min(MAX_SEGMENT_BYTES);
+        let due = if is_full { segment_bytes } else { u64::MAX }.min(self.options.snapshot_bytes);
         let waits = self.again.is_some_and(|(at, _)| now < at);
         let has_garbage = self.state.read().has_garbage();
         if waits || !(has_garbage || self.shared.backlog.bytes() > due) {
             return;
         }
         self.persist().await;
-        if has_garbage
-            && self.again.is_none()
-            && let Err(error) = self.consensus.machine().shrink(due / 2).await
-        {
+        if has_garbage && self.again.is_none() {
+            self.reclaim(due / 2).await;
+        }
+    }
+
+    /// Returns the disk space of a burst whose history has expired.
+    async fn reclaim(&self, max_backlog: u64) {
+        if let Err(error) = self.consensus.machine().shrink(max_backlog).await {
             tracing::warn!(%error, "failed to rewrite the store's table; its unused disk space is not freed");
         }
+        // A snapshot costs a lagging replica less than a log that is larger than the table.
+        let expired = self.state.read().compacted();
+        self.consensus.purge_expired(expired, self.shared.table_bytes.load(Ordering::Relaxed)).await;
+        // The writer resizes the reserve after each job.
+        self.consensus.wire().log.settle().await;
     }
 
     async fn persist(&mut self) {

@@ -6,13 +6,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Error;
+use super::proposals::{ProposalQueue, Proposer};
 use super::raft::peers::{PeerAnswer, PeerRequest};
-use super::raft::{Consensus, Lead, Leads, LogId, Peer};
+use super::raft::{Consensus, Lead, Leads, LogCommand, LogId, Peer, Types};
 use shoal_model::{Backoff, Revision};
 
 /// The delays between requests to the same leader. A change of leader ends the wait.
@@ -81,6 +83,8 @@ pub struct Forward {
     pub patience: Duration,
     /// Whether this node, which leads, takes nothing because it hands over.
     pub yields: Arc<watch::Sender<bool>>,
+    /// The commits of this node's own clients while it leads.
+    pub proposals: Arc<ProposalQueue<LogCommand, ClientWriteResult<Types>>>,
 }
 
 /// Who has to do it.
@@ -131,6 +135,22 @@ impl Forward {
     pub fn hold(&self) -> Yielding {
         self.yields.send_replace(true);
         Yielding(self.yields.clone())
+    }
+
+    /// Passes the groups of [`Self::proposals`] to Raft. Run it on the consensus threads: Raft's core then runs next on
+    /// the same thread, and finds the whole group.
+    pub async fn propose_groups(&self, proposer: &mut Proposer<LogCommand, ClientWriteResult<Types>>) {
+        while let Some(group) = proposer.next_group().await {
+            // A leadership transfer can begin while a group gathers. The dropped commits look for the leader again.
+            if !self.serves() {
+                continue;
+            }
+            for (command, reply) in group {
+                if let Ok(result) = self.consensus.raft().client_write_ff(command).await {
+                    proposer.relay(result, reply);
+                }
+            }
+        }
     }
 
     /// Whether something else than `entry` is applied here in its place.

@@ -33,7 +33,7 @@ use shoal_model::{Epoch, Revision, Scope};
 pub const COMMITS: usize = 1024;
 /// Bound on bytes of commits under way; the others of the [`COMMITS`] wait. Smaller than a segment, so that what is under way when
 /// the disk turns out to be full still fits into the segment that was allocated ahead.
-pub const COMMIT_BYTES: usize = 8 * 1024 * 1024;
+pub const COMMIT_BYTES: usize = 4 * 1024 * 1024;
 /// Bound on the bytes of one transaction's values; more is [`Error::Invalid`].
 pub const TXN_BYTES: usize = 4 * 1024 * 1024;
 /// Room that is left to deletes once the disk is full.

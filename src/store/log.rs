@@ -28,6 +28,10 @@ use super::Error;
 use shoal_fault::fault;
 use shoal_world::disk::{Disk, DiskFile};
 
+/// The size of a segment outside tests. The spare segment must hold all commits in flight, and then deletions.
+pub const MAX_SEGMENT_BYTES: u64 = 6 << 20;
+/// The size of the first segment, which a small cluster takes long to fill.
+const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// Name of the next segment, which is allocated ahead, so that a full disk is noticed one segment early.
 const SPARE: &str = "spare";
 /// Zeros that are written ahead of the log's end. The first write to an allocated block makes a sync write the file's extents
@@ -39,8 +43,15 @@ const ZEROS_AHEAD: u64 = 256 << 10;
 pub struct LogSize {
     /// Bytes of a segment.
     pub segment_bytes: u64,
-    /// Segments that are held back for a full disk, beside the next one.
+    /// The most segments that are reserved for a full disk, beside the next one.
     pub reserve_segments: usize,
+}
+
+impl LogSize {
+    /// The usual size of segment `sequence`, in bytes.
+    fn of_segment(self, sequence: u64) -> u64 {
+        if sequence == 1 { self.segment_bytes.min(FIRST_SEGMENT_BYTES) } else { self.segment_bytes }
+    }
 }
 
 /// A segment that is complete, or the one being written.
@@ -49,6 +60,8 @@ struct Segment {
     sequence: u64,
     /// Highest entry index in it, where it has any.
     highest: Option<u64>,
+    /// The size of its file.
+    bytes: u64,
 }
 
 /// The log. Poisoned by the first failed write or sync: nothing after it is ever taken as durable.
@@ -97,14 +110,14 @@ impl Log {
     /// As the disk says; the log is poisoned then.
     pub fn note(&mut self, committed: u64) -> io::Result<()> {
         let is_news = self.index.lock().committed < committed;
-        let has_room = self.offset + unit_size(&[]) <= self.segment_bytes;
+        let has_room = unit_size(&[]) <= self.room();
         if is_news && has_room { self.append(&[], committed) } else { Ok(()) }
     }
 
     #[fault("skip-fsync", self.tail.sync() => Ok(()))]
     fn append_unit(&mut self, records: &[LogRecord], committed: u64) -> io::Result<()> {
         let size = unit_size(records);
-        if self.offset + size > self.segment_bytes {
+        if size > self.room() {
             self.roll(size)?;
         }
         self.write_unit(records, committed)?;
@@ -181,7 +194,7 @@ impl Log {
         self.tail = file;
         self.header = header;
         (self.offset, self.zeroed) = (HEADER_LEN as u64, 0);
-        self.segments.push(Segment { sequence: header.sequence, highest: None });
+        self.segments.push(Segment { sequence: header.sequence, highest: None, bytes: len });
         self.spare = false;
         Ok(())
     }
@@ -213,6 +226,15 @@ impl Log {
         self.spare
     }
 
+    /// Adjusts the reserve to the size of the log and of a table of `table_bytes`.
+    pub fn resize_reserve(&mut self, table_bytes: u64) {
+        let used_bytes = self.bytes().saturating_add(table_bytes);
+        // Without a spare segment the reserve is used up, and the spare must get the first free space.
+        if self.spare {
+            self.reserve.resize(used_bytes);
+        }
+    }
+
     /// Removes segments whose entries are all purged. Call after a purge record is durable.
     ///
     /// # Errors
@@ -242,12 +264,12 @@ impl Log {
 
     /// Bytes of segments on disk.
     pub fn bytes(&self) -> u64 {
-        self.segments.len().saturating_sub(1) as u64 * self.segment_bytes + self.offset
+        self.segments.iter().rev().skip(1).map(|segment| segment.bytes).sum::<u64>() + self.offset
     }
 
     /// Bytes left in the segment being written.
     pub fn room(&self) -> u64 {
-        self.segment_bytes.saturating_sub(self.offset)
+        self.segments.last().map_or(0, |tail| tail.bytes.saturating_sub(self.offset))
     }
 }
 

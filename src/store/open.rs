@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use openraft::raft::ClientWriteResult;
 use rand::RngCore as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -18,15 +19,16 @@ use super::encryption::key_file;
 use super::forward::Forward;
 use super::handle::{COMMIT_BYTES, COMMITS, Inner};
 use super::log::owner::{self, Known};
-use super::log::{Log, LogSize};
+use super::log::{Log, LogSize, MAX_SEGMENT_BYTES};
 use super::persisted::{StateFiles, StateHome};
+use super::proposals::{self, ProposalQueue, Proposer};
 use super::quorum_contact::Contact;
 use super::raft::link::Wire;
 use super::raft::log_store::LogStore;
 use super::raft::machine::StateMachine;
 use super::raft::peers::{Alone, Peers};
 use super::raft::transfer::Receiver;
-use super::raft::{Consensus, FIRST_VOTER};
+use super::raft::{Consensus, FIRST_VOTER, LogCommand, Types};
 use super::rounds::Rounds;
 use super::side::{Retention, SideStore};
 use super::witness::Witnessed;
@@ -34,6 +36,7 @@ use super::writer::{self, WriterState};
 use super::{Error, Store, WORKER, compactor, disk_error, election_timer, level};
 use shoal_fault::fault;
 use shoal_world::World;
+use shoal_world::threads::Threads;
 
 /// The log of a worker stays empty.
 const EMPTY_LOG: LogSize = LogSize { segment_bytes: 4096, reserve_segments: 0 };
@@ -73,9 +76,10 @@ pub struct StoreOptions {
     pub patience: Duration,
     /// Where the writer runs.
     pub driver: Driver,
-    /// Bytes of a log segment, allocated at once. At least 16 MiB outside tests.
+    /// Bytes of log that are retained for lagging replicas. It is also the size of a segment, up to [`MAX_SEGMENT_BYTES`].
+    /// At least 16 MiB outside tests.
     pub segment_bytes: u64,
-    /// Segments that are held back for a disk that others have filled; fewer on a small disk.
+    /// The most segments that are reserved for a full disk; fewer for a small store or on a small disk.
     pub reserve_segments: usize,
     /// Bytes of log after which what it changed is written to the table, and the log dropped.
     pub snapshot_bytes: u64,
@@ -113,7 +117,7 @@ impl StoreOptions {
             patience: Duration::from_secs(5),
             driver: Driver::Thread,
             segment_bytes: 16 * 1024 * 1024,
-            reserve_segments: 8,
+            reserve_segments: 21,
             snapshot_bytes: 32 * 1024 * 1024,
             backlog_bytes: 64 * 1024 * 1024,
             is_resident,
@@ -177,6 +181,7 @@ impl Store {
             recent: parking_lot::Mutex::default(),
             space: parking_lot::Mutex::default(),
             backlog: Backlog::new(log.bytes(), options.backlog_bytes.max(options.snapshot_bytes.saturating_mul(2))),
+            table_bytes: files.file_bytes().into(),
             disk,
             dir,
             keys: files.home().keys.clone(),
@@ -193,18 +198,36 @@ impl Store {
         let cause = || shared.durable.borrow().failed.clone().or_else(|| machine.unreadable());
         let consensus = consensus.map_err(|error| cause().unwrap_or(error))?;
         let tickets = Tickets::new(&mut world.entropy.fork());
-        let mut inner = assemble(consensus, (log, tickets), shared, failed, (ended, identity), &options);
+        let (queue, proposer) = proposals::channel(COMMITS);
+        let mut inner = assemble(consensus, queue, (log, tickets), shared, failed, (ended, identity), &options);
         let sides = options.sides.iter().filter(|_| options.raft_id != WORKER);
         inner.sides = sides.map(|retention| SideStore::start(&inner, *retention, &options, &world)).collect();
         let background = Background::new(&world.tasks, &inner.failed);
         compactor::start(&inner, &options, &background);
         election_timer::start(&inner, world.entropy.fork(), &background);
+        if options.driver == Driver::Thread && options.raft_id != WORKER {
+            start_proposer(inner.forward.clone(), proposer, &background);
+        }
         Ok(Self::new(inner))
     }
 }
 
+fn start_proposer(forward: Forward, proposer: Proposer<LogCommand, ClientWriteResult<Types>>, background: &Background) {
+    let proposer = Arc::new(tokio::sync::Mutex::new(proposer));
+    let run = move || {
+        let forward = forward.clone();
+        let proposer = proposer.clone();
+        async move {
+            let mut proposer = proposer.lock().await;
+            forward.propose_groups(&mut proposer).await;
+        }
+    };
+    Threads::Consensus.enter(|| background.spawn("store/proposer", run));
+}
+
 fn assemble(
     consensus: Consensus,
+    queue: ProposalQueue<LogCommand, ClientWriteResult<Types>>,
     (log, tickets): (LogStore, Tickets),
     shared: Arc<WriterState>,
     failed: Arc<watch::Sender<Option<Error>>>,
@@ -219,6 +242,7 @@ fn assemble(
         node: options.node.clone(),
         patience: options.patience,
         yields: Arc::default(),
+        proposals: Arc::new(queue),
     };
     Inner {
         consensus,
@@ -258,7 +282,8 @@ pub(super) fn open_log(options: &StoreOptions, world: &World) -> Result<(Log, u6
         owner::recognize(&**disk, dir, known.identity)?;
     }
     let mut rng = world.entropy.fork();
-    let size = LogSize { segment_bytes: options.segment_bytes, reserve_segments: options.reserve_segments };
+    let segment_bytes = options.segment_bytes.min(MAX_SEGMENT_BYTES);
+    let size = LogSize { segment_bytes, reserve_segments: options.reserve_segments };
     let size = if options.raft_id == WORKER { EMPTY_LOG } else { size };
     let log = Log::open(disk.clone(), &dir.join("log"), size, rng.next_u64())?;
     let (used, end) = {

@@ -214,6 +214,11 @@ impl StateFiles {
         self.rewrite(&|| is_cancelled() || disk.free(&directory).is_some_and(|free| free < COPY_HEADROOM / 2))
     }
 
+    /// The size of the table's files, in bytes.
+    pub fn file_bytes(&self) -> u64 {
+        self.current.as_deref().map_or(0, StateTable::file_bytes)
+    }
+
     /// Replaces the table by a copy, and returns the copy; `None` if there is no table or the copy was cancelled.
     ///
     /// # Errors

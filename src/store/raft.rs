@@ -101,7 +101,7 @@ pub type StorageError = openraft::StorageError<u64>;
 /// The revision that an entry makes: its index.
 #[fault("reuse-revision-after-restart",
     if (41..id.index).contains(&super::mutant::last_before_start()) { return Revision(id.index - 40) })]
-fn revision_of(id: &LogId) -> Revision {
+pub(crate) fn revision_of(id: &LogId) -> Revision {
     Revision(id.index)
 }
 
@@ -256,6 +256,15 @@ impl Consensus {
         let (wanted, floor) = (self.wire.log.droppable(last.index, keep), self.wire.log.droppable(last.index, most));
         let upto = self.wire.retention.limit(wanted, floor, tokio::time::Instant::now());
         self.raft.trigger().purge_log(upto).await.map_err(|_| Error::Unavailable)
+    }
+
+    /// Drops the persisted log up to `expired`, except for `keep` bytes and the entries that a snapshot transfer needs.
+    pub async fn purge_expired(&self, expired: Revision, keep: u64) {
+        let Some(last) = self.machine.last() else { return };
+        let wanted = self.wire.log.droppable(last.index, keep).min(expired.0);
+        let upto = self.wire.retention.limit(wanted, 0, tokio::time::Instant::now());
+        // openraft purges no further than its last snapshot.
+        let _ = self.raft.trigger().purge_log(upto).await;
     }
 
     /// Index up to which the log has been dropped.

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,6 +12,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::backlog::Backlog;
+use super::deferred_wake;
 use super::encryption::Keyring;
 use super::log::Log;
 use super::log::frame::{LogRecord, RecordKind};
@@ -86,6 +89,8 @@ pub struct WriterState {
     pub space: Mutex<Space>,
     /// What of them no checkpoint has.
     pub backlog: Backlog,
+    /// The size of the table's files after the last checkpoint, in bytes.
+    pub table_bytes: AtomicU64,
     /// Files, to read from.
     pub disk: Arc<dyn Disk>,
     /// Where the segments are.
@@ -189,7 +194,8 @@ impl WriterEnded {
 
 impl Writer {
     fn run_blocking(&mut self, mut queue: mpsc::Receiver<Job>) {
-        while let Some(first) = queue.blocking_recv() {
+        let waker = deferred_wake::deferrable(Arc::new(Unpark(std::thread::current())).into());
+        while let Some(first) = wait_for_job(&mut queue, &waker) {
             let batch = gather(first, &mut queue);
             let started = Instant::now();
             self.shared.recent.lock().begin(started);
@@ -247,6 +253,7 @@ impl Writer {
             return false;
         }
         let reserved = self.log.allocate_ahead();
+        self.log.resize_reserve(self.shared.table_bytes.load(Ordering::Relaxed));
         self.look_after = (!reserved).then(|| Instant::now() + began.elapsed() * LOOK_PART);
         reserved
     }
@@ -278,6 +285,24 @@ impl Writer {
             index.last().or_else(|| index.purged.as_ref().map(|(place, _)| *place)).map_or(0, |last| last.index + 1);
         drop(index);
         self.shared.durable.send_modify(|durable| durable.next = next);
+    }
+}
+
+struct Unpark(std::thread::Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+/// Blocks until there is a job; `None` if all senders are gone. `waker` must unpark this thread.
+fn wait_for_job(queue: &mut mpsc::Receiver<Job>, waker: &Waker) -> Option<Job> {
+    loop {
+        if let Poll::Ready(job) = queue.poll_recv(&mut Context::from_waker(waker)) {
+            return job;
+        }
+        std::thread::park();
     }
 }
 

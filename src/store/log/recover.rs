@@ -53,7 +53,7 @@ fn create(disk: &Arc<dyn Disk>, dir: &Path, size: LogSize, salt: u64) -> Result<
             reserve: Reserve::new(disk.clone(), dir, size),
             poisoned: false,
         };
-        log.start(Header { sequence: 1, salt }, size.segment_bytes)?;
+        log.start(Header { sequence: 1, salt }, size.of_segment(1))?;
         log.allocate_ahead();
         Ok(log)
     };
@@ -69,7 +69,8 @@ fn replay(disk: Arc<dyn Disk>, dir: &Path, size: LogSize, found: Vec<(PathBuf, u
     // One at a time: a log may be larger than memory should be.
     for (at, (path, sequence)) in found.into_iter().enumerate() {
         let segment = load(&*disk, path, sequence, noted)?;
-        let mut entry = Segment { sequence: segment.header.sequence, highest: None };
+        let min_bytes = if at + 1 == count { size.of_segment(sequence) } else { 0 };
+        let mut entry = Segment { sequence, highest: None, bytes: min_bytes.max(segment.bytes.len() as u64) };
         let end = scan(&segment, at + 1 == count, &mut index, &mut entry)?;
         segments.push(entry);
         tail = Some((segment, end));
@@ -98,7 +99,10 @@ fn replay(disk: Arc<dyn Disk>, dir: &Path, size: LogSize, found: Vec<(PathBuf, u
     };
     log.settle(&segment.bytes, last).map_err(|error| disk_error(&error))?;
     log.note_sync();
-    log.allocate_ahead();
+    // On a full disk, the rest of the last segment is all that the log has.
+    if log.allocate_ahead() {
+        log.shorten_tail(size);
+    }
     Ok(log)
 }
 
@@ -125,15 +129,25 @@ impl Log {
     fn settle(&mut self, bytes: &Bytes, last: u64) -> io::Result<()> {
         let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         let rest = bytes.get(at(self.offset)..).unwrap_or_default();
-        let full_length = bytes.len() as u64 >= self.segment_bytes;
+        let len = self.offset + self.room();
+        let full_length = bytes.len() as u64 >= len;
         if !full_length || rest.iter().any(|byte| *byte != 0) {
             self.tail.set_len(self.offset)?;
-            self.tail.set_len(self.segment_bytes.max(self.offset))?;
+            self.tail.set_len(len)?;
         }
         self.tail.write_at(0, bytes.get(..HEADER_LEN).unwrap_or_default())?;
         self.tail.write_at(last, bytes.get(at(last)..at(self.offset)).unwrap_or_default())?;
         self.tail.sync()?;
         self.disk.sync_dir(&self.dir)
+    }
+
+    /// Returns the unused space of a larger last segment, as earlier releases allocated it. Only zeros are cut.
+    fn shorten_tail(&mut self, size: LogSize) {
+        let len = size.of_segment(self.header.sequence).max(self.offset);
+        if let Some(segment) = self.segments.last_mut().filter(|segment| segment.bytes > len) {
+            segment.bytes = len;
+            let _ = self.tail.set_len(len);
+        }
     }
 }
 

@@ -19,6 +19,8 @@ pub struct Reserve {
     log: PathBuf,
     segment_bytes: u64,
     most: usize,
+    /// The number of segments for the size of the store; `None` until that is known.
+    wanted: Option<usize>,
 }
 
 impl Reserve {
@@ -27,12 +29,27 @@ impl Reserve {
         let LogSize { segment_bytes, reserve_segments } = size;
         let fit = disk.size(log).map_or(u64::MAX, |bytes| bytes / DISK_PART / segment_bytes.max(1));
         let most = reserve_segments.min(usize::try_from(fit).unwrap_or(usize::MAX));
-        Self { disk, log: log.to_owned(), segment_bytes, most }
+        Self { disk, log: log.to_owned(), segment_bytes, most, wanted: None }
     }
 
     /// Allocates what is missing, as far as there is room.
     pub fn fill(&self) {
-        let _ = (0..self.most).all(|number| allocate(&*self.disk, &self.path(number), self.segment_bytes));
+        let wanted = self.wanted.unwrap_or(self.most.min(1));
+        let _ = (0..wanted).all(|number| allocate(&*self.disk, &self.path(number), self.segment_bytes));
+    }
+
+    /// Reserves as much as the store uses, and at least one segment.
+    pub fn resize(&mut self, used_bytes: u64) {
+        let segments = usize::try_from(used_bytes / self.segment_bytes.max(1)).unwrap_or(usize::MAX);
+        let wanted = self.most.min(segments.max(1));
+        let before = self.wanted.replace(wanted);
+        if before == Some(wanted) {
+            return;
+        }
+        for number in wanted..before.unwrap_or(self.most) {
+            let _ = self.disk.remove(&self.path(number));
+        }
+        self.fill();
     }
 
     /// Makes one of them the file `to`, which needs no room. Gives whether there was one.

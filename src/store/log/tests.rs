@@ -11,7 +11,9 @@ const DIR: &str = "/log";
 const SIZE: LogSize = LogSize { segment_bytes: 8 * 1024, reserve_segments: 3 };
 
 fn open(disk: &SimDisk) -> Result<Log, Error> {
-    Log::open(disk.boot(), Path::new(DIR), SIZE, 42)
+    let mut log = Log::open(disk.boot(), Path::new(DIR), SIZE, 42)?;
+    log.resize_reserve(u64::MAX);
+    Ok(log)
 }
 
 fn record(kind: RecordKind, index: u64, payload: &'static [u8]) -> LogRecord {
@@ -222,4 +224,37 @@ fn a_missing_last_segment_is_damage() {
     disk.boot().remove(&segment_path(Path::new(DIR), last)).unwrap();
     let Err(Error::Damaged(text)) = open(&disk) else { panic!("the missing segment was not noticed") };
     assert!(text.contains("a synced log segment is missing"), "{text}");
+}
+
+#[test]
+fn the_reserve_follows_the_size_of_the_store() {
+    let disk = SimDisk::new(1);
+    let mut log = open(&disk).unwrap();
+    for (table_segments, reserved) in [(0, 1), (2, 2), (100, 3), (1, 1)] {
+        log.resize_reserve(table_segments * SIZE.segment_bytes);
+        let exists = |nth: &usize| log.disk.open(Path::new(&format!("/log.reserve-{nth}")), false).is_ok();
+        assert_eq!((0..8).filter(exists).count(), reserved, "{table_segments}");
+    }
+}
+
+#[test]
+fn a_larger_last_segment_is_shortened_unless_the_disk_is_full() {
+    let larger = LogSize { segment_bytes: 4 * SIZE.segment_bytes, reserve_segments: 0 };
+    for (entries, is_full) in [(2, false), (20, false), (20, true)] {
+        let disk = SimDisk::new(1);
+        let mut log = Log::open(disk.boot(), Path::new(DIR), larger, 42).unwrap();
+        log.append(&(0..entries).map(entry).collect::<Vec<_>>(), 0).unwrap();
+        if is_full {
+            log.disk.remove(Path::new("/log/spare")).unwrap();
+            disk.set_faults(Faults { capacity: larger.segment_bytes + 100, ..Faults::default() });
+        }
+        let mut log = open(&disk).unwrap();
+        let expected = if is_full { larger.segment_bytes } else { SIZE.segment_bytes.max(log.offset) };
+        assert_eq!(log.tail.len().unwrap(), expected);
+        log.append(&[entry(entries)], 0).unwrap();
+        disk.set_faults(Faults::default());
+        disk.crash(&mut Rng::seed_from_u64(1));
+        let rolled_back = Log::open(disk.boot(), Path::new(DIR), larger, 42).unwrap();
+        assert_eq!(contents(&disk, &rolled_back), (0..=entries).collect::<Vec<_>>());
+    }
 }

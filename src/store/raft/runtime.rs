@@ -9,6 +9,7 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
 use super::LEASE;
+use crate::deferred_wake;
 use shoal_world::threads::Threads;
 
 /// The value of `election_timeout_min`. No other timeout of openraft has this value.
@@ -37,7 +38,7 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Threads::Consensus.enter(|| TokioRuntime::spawn(future))
+        Threads::Consensus.enter(|| TokioRuntime::spawn(deferred_wake::scope(future)))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -149,3 +149,43 @@ fn reclaim_keeps_every_row_if_the_copy_is_cancelled_or_a_sync_fails() {
     }
     assert_eq!(outcomes.len(), 3, "failed, cancelled and completed");
 }
+
+#[tokio::test]
+async fn an_empty_store_takes_little_disk_space() {
+    let dir = tempfile::tempdir().unwrap();
+    for nth in 0..8 {
+        std::fs::write(dir.path().join(format!("log.reserve-{nth}")), vec![1; 1 << 20]).unwrap();
+    }
+    open(dir.path()).await.close().await;
+    assert!(disk_bytes(dir.path()) < 14 << 20, "{}", disk_bytes(dir.path()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn reclaim_drops_the_retained_log_if_the_table_is_smaller() {
+    let net = super::net::Net::new(1);
+    let options = |node| StoreOptions { segment_bytes: 16 << 20, ..super::net::options(node) };
+    let leader = net.try_open(options(1), simulated(&SimDisk::new(1), 1)).await.unwrap();
+    let learner = net.try_open(options(2), simulated(&SimDisk::new(2), 2)).await.unwrap();
+    leader.add_learner(2, "n2").await.unwrap();
+    for _ in 0..30 {
+        leader.commit(op(MAPS, 0, large())).await.unwrap();
+    }
+    tokio::time::sleep(3 * options(1).history_age).await;
+    for store in [leader, learner] {
+        assert!(store.stats().log_bytes < 1 << 20, "{:?}", store.stats());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_syncs_a_lone_write_once() {
+    let disk = SimDisk::new(1);
+    let store = Store::open(small(Driver::Task), simulated(&disk, 1)).await.unwrap();
+    store.commit(put("a", Expect::Any)).await.unwrap();
+    let syncs = store.stats().sync.count;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(store.stats().sync.count, syncs);
+    disk.crash(&mut Rng::seed_from_u64(1));
+    drop(store);
+    let store = Store::open(small(Driver::Task), simulated(&disk, 2)).await.unwrap();
+    assert!(store.get(&key("a")).is_some());
+}

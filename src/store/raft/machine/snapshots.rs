@@ -1,13 +1,14 @@
 //! Checkpoints of the state machine, which are raft's snapshots: written to the table, sent from it, installed as another one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use openraft::{RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError};
 
 use super::loaded::applied_of;
 use super::{Applied, StateMachine, note_digest};
 use crate::mvcc::{Checkpoint, Mvcc};
-use crate::persisted::{IncomingState, StateHome, StateReader, StateTable};
+use crate::persisted::{IncomingState, StateFiles, StateHome, StateReader, StateTable};
 use crate::raft::transfer::SnapshotState;
 use crate::raft::{LogId, StorageError, Types};
 use crate::{Driver, Error, level};
@@ -74,6 +75,7 @@ impl StateMachine {
         self.unreadable().map_or(Ok(()), Err)?;
         let table = files.write(&checkpoint)?;
         self.state.write().wrote(&checkpoint, table);
+        self.note_table_size(&files);
         self.note_persisted(checkpoint.head.applied);
         // Readers and writers get their turns in between.
         for written in checkpoint.written.chunks(RELEASED) {
@@ -96,9 +98,14 @@ impl StateMachine {
             let original = this.state.write().replace_table(copy);
             // This removes its files, which must not happen under the lock of the state.
             drop(original);
+            this.note_table_size(&files);
             Ok(())
         })
         .await
+    }
+
+    fn note_table_size(&self, files: &StateFiles) {
+        self.shared.table_bytes.store(files.file_bytes(), Ordering::Relaxed);
     }
 
     fn note_persisted(&self, revision: Revision) {
@@ -130,6 +137,7 @@ impl StateMachine {
         files
             .install(incoming.table())
             .inspect_err(|error| drop(self.home.failed.send_replace(Some(error.clone()))))?;
+        self.note_table_size(&files);
         self.note_persisted(revision);
         let mut state = self.state.write();
         self.pins.keep(&state, revision);
