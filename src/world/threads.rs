@@ -1,13 +1,16 @@
-//! The two runtimes of a node process.
+//! The runtimes of a node process.
 //!
 //! Raft, gossip and the QUIC connections that carry them run on threads of their own. A request or
 //! a controller that occupies every other thread therefore cannot delay a heartbeat, so it costs
 //! neither the leader its term nor the node its membership.
 //!
+//! A voter with peers also serves their writes and watches. It calls [`Threads::separate_api`], so that its clients do
+//! not wait in the run queue of that work. The kernel shares the CPU among the runtimes, so none of them starves.
+//!
 //! Outside a [`NodeRuntime`], as in the simulator and in most tests, there is only one runtime and
 //! [`Threads::enter`] has no effect.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::num::NonZeroUsize;
@@ -15,7 +18,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use nix::libc;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinSet;
 
 use crate::memory::{self, Reclaimer};
 
@@ -23,11 +30,13 @@ use crate::memory::{self, Reclaimer};
 /// thread. Recursive decoders need it in unoptimized builds. Only the pages that a thread has touched use memory.
 pub const STACK_BYTES: usize = 8 << 20;
 
-/// One of the two runtimes.
+/// One of the runtimes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Threads {
-    /// The API, the controllers, the agent and everything else.
+    /// The controllers, the agent, other nodes' requests and everything else.
     General,
+    /// Clients' requests, and the lease renewals of fenced pods. The same as `General` until [`Threads::separate_api`].
+    Api,
     /// Raft, gossip and their connections. Nothing here may compute for long.
     Consensus,
 }
@@ -35,7 +44,15 @@ pub enum Threads {
 struct Handles {
     general: Handle,
     consensus: Handle,
+    api: OnceLock<Handle>,
+    /// Weak, because a runtime must not be dropped on one of its threads.
+    api_runtime: Weak<Mutex<Option<Runtime>>>,
+    /// The number of threads of each runtime, in the order of [`Handles::all`].
+    counts: [Arc<AtomicUsize>; 3],
 }
+
+/// The nice value of the consensus threads of a voter with peers: three times the CPU share of another thread.
+const CONSENSUS_NICE: i32 = -5;
 
 /// Idle timeout of the blocking pool. Jobs rotate among the threads, so with a longer timeout periodic jobs keep more
 /// threads alive, each with its own pages of the allocator.
@@ -47,6 +64,20 @@ const MAX_WOKEN_THREADS: usize = 64;
 thread_local! {
     /// The runtimes of the node that this thread belongs to.
     static HANDLES: RefCell<Weak<OnceLock<Handles>>> = const { RefCell::new(Weak::new()) };
+    /// Whether [`prioritize_consensus`] has made its one attempt on this thread.
+    static IS_PRIORITIZED: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Handles {
+    /// Returns `None` outside a [`NodeRuntime`].
+    fn with<T>(read: impl FnOnce(&Self) -> Option<T>) -> Option<T> {
+        let handles = HANDLES.try_with(|handles| handles.borrow().upgrade()).ok()??;
+        read(handles.get()?)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Handle> {
+        [&self.general, &self.consensus].into_iter().chain(self.api.get())
+    }
 }
 
 impl Threads {
@@ -55,25 +86,62 @@ impl Threads {
         let handles = HANDLES.try_with(|handles| handles.borrow().upgrade()).ok().flatten();
         let _entered = handles.as_deref().and_then(OnceLock::get).map(|handles| match self {
             Self::General => handles.general.enter(),
+            Self::Api => handles.api.get().unwrap_or(&handles.general).enter(),
             Self::Consensus => handles.consensus.enter(),
         });
         start()
     }
 
-    /// The number of tasks on both runtimes; on the current one outside a [`NodeRuntime`].
+    /// Runs `work` as a task on these threads, or in place outside a [`NodeRuntime`]. Dropping the future cancels the
+    /// work, and a panic reaches the caller. Returns `None` if the threads have stopped.
+    pub async fn run<T: Send + 'static>(self, work: BoxFuture<'static, T>) -> Option<T> {
+        if Handles::with(|_| Some(())).is_none() {
+            return Some(work.await);
+        }
+        let mut task = JoinSet::new();
+        self.enter(|| task.spawn(work));
+        match task.join_next().await? {
+            Ok(output) => Some(output),
+            Err(error) => std::panic::resume_unwind(error.try_into_panic().ok()?),
+        }
+    }
+
+    /// Gives [`Threads::Api`] threads of its own, and raises the priority of the consensus threads. A second call has
+    /// no effect.
+    ///
+    /// # Errors
+    /// If the process has too many threads or open files. Nothing has changed then.
+    pub fn separate_api() -> io::Result<()> {
+        let start = |handles: &Handles, runtime: &mut Option<Runtime>| -> io::Result<()> {
+            if handles.api.get().is_none() {
+                let [.., count] = &handles.counts;
+                let started = builder(HANDLES.with_borrow(Weak::clone), count).thread_name("shoal-api").build()?;
+                handles.api.get_or_init(|| started.handle().clone());
+                *runtime = Some(started);
+            }
+            Ok(())
+        };
+        let outcome = Handles::with(|handles| {
+            let owner = handles.api_runtime.upgrade()?;
+            let mut runtime = owner.lock();
+            Some(start(handles, &mut runtime))
+        });
+        outcome.unwrap_or(Ok(()))
+    }
+
+    /// The number of tasks on all runtimes; on the current one outside a [`NodeRuntime`].
     pub fn task_count() -> usize {
         let count = |runtime: &Handle| runtime.metrics().num_alive_tasks();
-        match HANDLES.with_borrow(Weak::upgrade).as_deref().and_then(OnceLock::get) {
-            Some(handles) => count(&handles.general) + count(&handles.consensus),
-            None => Handle::try_current().as_ref().map_or(0, count),
-        }
+        Handles::with(|handles| Some(handles.all().map(count).sum::<usize>()))
+            .unwrap_or_else(|| Handle::try_current().as_ref().map_or(0, count))
     }
 }
 
-/// Both runtimes of a node.
+/// The runtimes of a node.
 pub struct NodeRuntime {
     consensus: Runtime,
     general: Runtime,
+    api: Arc<Mutex<Option<Runtime>>>,
     handles: Arc<OnceLock<Handles>>,
     _reclaimer: Reclaimer,
 }
@@ -84,41 +152,38 @@ impl NodeRuntime {
     /// # Errors
     /// If the process has too many threads or open files.
     pub fn new() -> io::Result<Self> {
-        let handles = Arc::new(OnceLock::new());
-        let counts: [Arc<AtomicUsize>; 2] = Default::default();
-        let [general_count, consensus_count] = &counts;
-        let builder = |count: &Arc<AtomicUsize>| {
-            let handles = Arc::downgrade(&handles);
-            let started = Arc::clone(count);
-            let stopped = Arc::clone(count);
-            let mut builder = Builder::new_multi_thread();
-            builder.enable_all().thread_stack_size(STACK_BYTES).on_thread_start(move || {
-                started.fetch_add(1, Ordering::Relaxed);
-                HANDLES.set(handles.clone());
-            });
-            builder.on_thread_stop(move || {
-                stopped.fetch_sub(1, Ordering::Relaxed);
-            });
-            builder.on_thread_park(memory::collect_if_due).thread_keep_alive(BLOCKING_THREAD_IDLE);
-            builder
-        };
+        let handles = Arc::new(OnceLock::<Handles>::new());
+        let counts: [Arc<AtomicUsize>; 3] = Default::default();
+        let [general_count, consensus_count, _] = &counts;
         // At least two, because the state machine can wait for a lock that a reader holds.
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let workers = (cores / 2).clamp(2, 8);
-        let consensus = builder(consensus_count).thread_name("shoal-consensus").worker_threads(workers).build()?;
-        let general = builder(general_count).build()?;
-        handles.get_or_init(|| Handles { general: general.handle().clone(), consensus: consensus.handle().clone() });
-        let both = [general.handle().clone(), consensus.handle().clone()];
+        let consensus = builder(Arc::downgrade(&handles), consensus_count)
+            .thread_name("shoal-consensus")
+            .worker_threads(workers)
+            .on_thread_unpark(prioritize_consensus)
+            .build()?;
+        let general = builder(Arc::downgrade(&handles), general_count).build()?;
+        let api = Arc::new(Mutex::new(None));
+        handles.get_or_init(|| Handles {
+            general: general.handle().clone(),
+            consensus: consensus.handle().clone(),
+            api: OnceLock::new(),
+            api_runtime: Arc::downgrade(&api),
+            counts,
+        });
+        let shared = Arc::clone(&handles);
         let reclaimer = Reclaimer::start(move |is_sweep| {
-            both.iter().for_each(wake_workers);
+            let Some(handles) = shared.get() else { return };
+            handles.all().for_each(wake_workers);
             // Less often than their idle timeout, which this restarts.
             if is_sweep {
-                for (runtime, count) in both.iter().zip(&counts) {
+                for (runtime, count) in handles.all().zip(&handles.counts) {
                     wake_blocking_threads(runtime, count.load(Ordering::Relaxed));
                 }
             }
         })?;
-        Ok(Self { consensus, general, handles, _reclaimer: reclaimer })
+        Ok(Self { consensus, general, api, handles, _reclaimer: reclaimer })
     }
 
     /// Runs `node` on the calling thread. What it spawns runs on [`Threads::General`].
@@ -127,10 +192,47 @@ impl NodeRuntime {
         self.general.block_on(node)
     }
 
-    /// Stops both runtimes. Each waits at most `timeout` for its blocking work.
+    /// Stops all runtimes. Each waits at most `timeout` for its blocking work.
     pub fn shutdown_timeout(self, timeout: Duration) {
-        self.consensus.shutdown_timeout(timeout);
-        self.general.shutdown_timeout(timeout);
+        let api = self.api.lock().take();
+        for runtime in api.into_iter().chain([self.consensus, self.general]) {
+            runtime.shutdown_timeout(timeout);
+        }
+    }
+}
+
+fn builder(handles: Weak<OnceLock<Handles>>, count: &Arc<AtomicUsize>) -> Builder {
+    let started = Arc::clone(count);
+    let stopped = Arc::clone(count);
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_all().thread_stack_size(STACK_BYTES).on_thread_start(move || {
+        started.fetch_add(1, Ordering::Relaxed);
+        HANDLES.set(handles.clone());
+    });
+    builder.on_thread_stop(move || {
+        stopped.fetch_sub(1, Ordering::Relaxed);
+    });
+    builder.on_thread_park(memory::collect_if_due).thread_keep_alive(BLOCKING_THREAD_IDLE);
+    builder
+}
+
+/// Gives this thread [`CONSENSUS_NICE`] after [`Threads::separate_api`]. Threads and processes that it starts do not
+/// inherit the value. The priority stays as it is if the operator has chosen one, and without `CAP_SYS_NICE`.
+fn prioritize_consensus() {
+    if IS_PRIORITIZED.get() || Handles::with(|handles| handles.api.get().map(|_| ())).is_none() {
+        return;
+    }
+    IS_PRIORITIZED.set(true);
+    let policy = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
+    let parameters: libc::c_int = 0;
+    // SAFETY: the kernel reads a `sched_param` from the pointer, which is one integer. musl has no wrappers of these calls.
+    unsafe {
+        if libc::getpriority(libc::PRIO_PROCESS, 0) == 0
+            && libc::syscall(libc::SYS_sched_getscheduler, 0) == libc::c_long::from(libc::SCHED_OTHER)
+            && libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const parameters) == 0
+        {
+            libc::setpriority(libc::PRIO_PROCESS, 0, CONSENSUS_NICE);
+        }
     }
 }
 
@@ -183,6 +285,20 @@ mod tests {
     use std::hint::black_box;
 
     use super::*;
+
+    #[test]
+    fn separate_api_threads_run_while_the_general_threads_are_blocked() {
+        let is_separate = || Threads::Api.run(Box::pin(async { std::thread::current().name() == Some("shoal-api") }));
+        NodeRuntime::new().unwrap().block_on(async {
+            assert_eq!(is_separate().await, Some(false));
+            let _stall = Stall::begin();
+            for _ in 0..2 {
+                Threads::separate_api().unwrap();
+                let limited = Threads::Consensus.enter(|| tokio::time::timeout(Duration::from_secs(60), is_separate()));
+                assert_eq!(limited.await.unwrap(), Some(true));
+            }
+        });
+    }
 
     #[test]
     fn runtime_threads_have_more_than_the_default_stack() {

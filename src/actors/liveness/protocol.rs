@@ -22,11 +22,12 @@ use shoal_plan::cluster::fencing::lease::NodeStanding;
 use shoal_store::Store;
 use shoal_view::Stored as _;
 use shoal_world::clock::Clock;
+use shoal_world::threads::Threads;
 
 /// The timeout of a request for the standing, and of the wait for its revision.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// In a cluster of more members, the leader's probes bypass the queues of other requests.
+/// In a cluster of more members, these requests bypass the queues of other requests.
 const URGENT_PROBES_ABOVE: usize = 64;
 
 struct LivenessCalls;
@@ -42,6 +43,7 @@ enum LivenessRequest {
     Standing,
 }
 
+#[derive(Clone)]
 struct StandingServer {
     store: Store,
     clock: Arc<dyn Clock>,
@@ -62,13 +64,21 @@ pub fn serve(store: &Store, mesh: &Mesh, clock: Arc<dyn Clock>) -> Arc<dyn Quoru
 /// Whether the node process of `node` responds. An older release responds by rejecting the request.
 pub(super) async fn probe(mesh: &Mesh, node: &str, timeout: Duration) -> bool {
     let address = Address::new(&NodeId(node.into()), LivenessCalls::ACTOR);
+    matches!(call(mesh, &address, LivenessRequest::Probe, timeout).await, Ok(_) | Err(CallError::Refused(_)))
+}
+
+async fn call(
+    mesh: &Mesh,
+    address: &Address,
+    request: LivenessRequest,
+    timeout: Duration,
+) -> Result<Option<LeaderResponse>, CallError> {
     let is_large = mesh.view().borrow().is_larger_than(URGENT_PROBES_ABOVE);
-    let response = if is_large {
-        mesh.call::<UrgentProbes>(&address, LivenessRequest::Probe, timeout).await
+    if is_large {
+        mesh.call::<UrgentProbes>(address, request, timeout).await
     } else {
-        mesh.call::<LivenessCalls>(&address, LivenessRequest::Probe, timeout).await
-    };
-    matches!(response, Ok(_) | Err(CallError::Refused(_)))
+        mesh.call::<LivenessCalls>(address, request, timeout).await
+    }
 }
 
 impl Protocol for LivenessCalls {
@@ -100,7 +110,12 @@ impl Handler<LivenessCalls> for StandingServer {
     async fn handle(&self, from: &NodeId, request: LivenessRequest) -> Result<Option<LeaderResponse>, Rejection> {
         Ok(match request {
             LivenessRequest::Probe => None,
-            LivenessRequest::Standing => self.standing_of(&from.0).await,
+            LivenessRequest::Standing => {
+                // Decoding a Node for each request would occupy the consensus threads.
+                let server = self.clone();
+                let node = from.clone();
+                Threads::Api.run(Box::pin(async move { server.standing_of(&node.0).await })).await.flatten()
+            }
         })
     }
 }
@@ -129,7 +144,7 @@ impl Quorum for StandingClient {
 
     async fn standing(&self) -> Option<LeaderResponse> {
         let leader = Address::new(&NodeId(self.store.leader()?.into()), LivenessCalls::ACTOR);
-        self.mesh.call::<LivenessCalls>(&leader, LivenessRequest::Standing, REQUEST_TIMEOUT).await.ok()?
+        call(&self.mesh, &leader, LivenessRequest::Standing, REQUEST_TIMEOUT).await.ok()?
     }
 
     async fn wait_until_applied(&self, revision: Revision) -> bool {

@@ -43,6 +43,11 @@ pub trait Routes: Send + Sync + 'static {
     /// The client that a ticket was given for; `None` where it is good for nothing, or no more.
     fn redeem(&self, ticket: &Ticket) -> Option<ConnectionOrigin>;
 
+    /// Completes when this node is a voter in a cluster of several nodes.
+    async fn until_voter_with_peers(&self) {
+        std::future::pending::<()>().await;
+    }
+
     /// Whether a client certificate that a handshake accepted belongs to a revoked user.
     fn is_revoked(&self, _certificate: &CertificateDer<'static>) -> bool {
         false
