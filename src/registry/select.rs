@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::errors::parse;
 use crate::options::Selection;
 use shoal_kube::fields;
-use shoal_kube::resource::Resource;
+use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_model::json_text;
 use shoal_model::selector::FieldTerm;
@@ -44,7 +44,23 @@ impl<'a> Labels<'a> {
 /// # Errors
 /// Where the record cannot be read.
 pub fn field<'r>(resource: &Resource, record: &'r Record, path: &str) -> Result<Cow<'r, str>, Status> {
-    record.decoded.field(path, || Ok(fields::value(resource, &parse(&record.value)?, path)))
+    record.decoded.field(path, || {
+        // The watch hub needs the node of every changed pod, often before the cache has decoded the pod.
+        if resource.id == id::PODS
+            && path == "spec.nodeName"
+            && let Some(name) = node_name(&record.value)
+        {
+            return Ok(name);
+        }
+        Ok(fields::value(resource, &parse(&record.value)?, path))
+    })
+}
+
+/// Reads a pod's node without decoding the rest. `None` if the pod is malformed.
+fn node_name(pod: &[u8]) -> Option<String> {
+    let spec = json_text::field(pod, "spec").ok()??;
+    let Some(name) = json_text::field(spec.as_bytes(), "nodeName").ok()? else { return Some(String::new()) };
+    parse(name.as_bytes()).ok()?.as_str().map(str::to_owned)
 }
 
 /// False if a remembered field rules the version out, so that it need not be unpacked for [`selected`].
@@ -119,4 +135,27 @@ pub fn labels_match(selection: &Selection, labels: &str) -> Result<bool, Status>
 
 fn unreadable(error: &serde_json::Error) -> Status {
     Status::internal(format!("a stored object cannot be decoded: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shoal_kube::catalog::Catalog;
+    use shoal_model::Revision;
+
+    #[test]
+    fn node_name_is_that_of_the_decoded_pod() {
+        let pods = Catalog::built_in().by_id(id::PODS).unwrap();
+        for json in [
+            r#"{"spec":{"nodeName":"n\u0031"}}"#,
+            r#"{"spec":{"nodeSelector":{"nodeName":"n"}}}"#,
+            r#"{"spec":{"nodeName":null}}"#,
+            r#"{"spec":{"nodeName":7}}"#,
+            "{}",
+        ] {
+            let record = Record::copied(pods.key("a", "b"), Revision(1), json.into());
+            let expected = fields::value(pods, &parse(json.as_bytes()).unwrap(), "spec.nodeName");
+            assert_eq!(field(pods, &record, "spec.nodeName").unwrap(), expected, "{json}");
+        }
+    }
 }
