@@ -19,6 +19,7 @@ mod tests;
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,7 @@ use super::service::Service;
 use crate::dashboard;
 use crate::request::body::Body;
 use crate::request::peer::{ConnectionOrigin, Peer};
+use shoal_world::threads::Threads;
 
 /// Protocols over TCP, in order of preference.
 pub const TCP_PROTOCOLS: &[&[u8]] = &[b"h2", b"http/1.1"];
@@ -139,7 +141,32 @@ impl Listeners {
             let routes = Arc::clone(&face.routes);
             tasks.spawn(quic::serve(incoming, Arc::clone(&service), routes, Arc::clone(&self.room), tasks.clone()));
         }
-        while let Some((stream, address)) = self.accept(&shutdown).await {
+        let has_peers = tokio::select! {
+            biased;
+            () = face.routes.until_voter_with_peers() => true,
+            () = self.serve_connections(&face, &tasks, &shutdown) => false,
+        };
+        if has_peers {
+            if let Err(error) = Threads::separate_api() {
+                tracing::warn!(%error, "failed to start the API threads; clients share the threads of the controllers");
+            }
+            let tasks = tasks.clone();
+            let serving = async move {
+                self.move_to_current_runtime();
+                self.serve_connections(&face, &tasks, &shutdown).await;
+            };
+            Threads::Api.run(Box::pin(serving)).await;
+        }
+        service.stop.cancel();
+        service.sessions.close();
+        tasks.close();
+        let _ =
+            tokio::time::timeout(DRAIN_TIMEOUT, async { tokio::join!(tasks.wait(), service.sessions.wait()) }).await;
+    }
+
+    /// Serves each new connection on the current runtime, until `shutdown`. Cancel-safe.
+    async fn serve_connections(&self, face: &Face, tasks: &TaskTracker, shutdown: &CancellationToken) {
+        while let Some((stream, address)) = self.accept(shutdown).await {
             let Some(place) = place(&self.room, address.ip()) else { continue };
             let face = face.clone();
             tasks.spawn(async move {
@@ -147,11 +174,14 @@ impl Listeners {
                 drop(place);
             });
         }
-        service.stop.cancel();
-        service.sessions.close();
-        tasks.close();
-        let _ =
-            tokio::time::timeout(DRAIN_TIMEOUT, async { tokio::join!(tasks.wait(), service.sessions.wait()) }).await;
+    }
+
+    /// After a failure, the runtime that bound the socket still reports new connections.
+    fn move_to_current_runtime(&mut self) {
+        match self.tcp.as_fd().try_clone_to_owned().and_then(|socket| TcpListener::from_std(socket.into())) {
+            Ok(tcp) => self.tcp = tcp,
+            Err(error) => tracing::warn!(%error, "failed to move the API listener to the API threads"),
+        }
     }
 
     async fn accept(&self, shutdown: &CancellationToken) -> Option<(TcpStream, SocketAddr)> {

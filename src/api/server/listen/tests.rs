@@ -22,6 +22,7 @@ use shoal_mesh::join::Shut;
 use shoal_mesh::quic::{Credentials, CredentialsError, Endpoint, PortLimits};
 use shoal_mesh::sender::Sender;
 use shoal_model::NodeId;
+use shoal_world::threads::{NodeRuntime, Stall};
 
 struct Authority {
     pem: String,
@@ -357,6 +358,8 @@ struct Serving(CancellationToken);
 
 #[async_trait::async_trait]
 impl Routes for Serving {
+    async fn until_voter_with_peers(&self) {}
+
     fn here(&self) -> Option<CancellationToken> {
         Some(self.0.clone())
     }
@@ -369,6 +372,21 @@ impl Routes for Serving {
         (*ticket == TICKET)
             .then(|| ConnectionOrigin { address: ([192, 0, 2, 1], 1).into(), via: Some(NodeId("other".into())) })
     }
+}
+
+#[test]
+fn voter_with_peers_serves_new_clients_while_its_general_threads_are_blocked() {
+    NodeRuntime::new().unwrap().block_on(async {
+        let running = start_with(|api| Arc::new(Serving(api.service.stop.child_token()))).await;
+        assert_eq!(running.get(true, false, "/api/v1/pods").await.0, 200);
+        let _stall = Stall::begin();
+        let client_threads = Threads::Consensus.enter(tokio::runtime::Handle::current);
+        let _entered = client_threads.enter();
+        for http2 in [false, true] {
+            let response = tokio::time::timeout(Duration::from_mins(1), running.get(true, http2, "/api/v1/pods"));
+            assert_eq!(response.await.unwrap().0, 200);
+        }
+    });
 }
 
 /// Serves nothing itself.
