@@ -5,6 +5,7 @@
 //! Rooms: `cluster` its nodes, `usage` what the kernel has counted of them, `figures` what is printed and recorded.
 
 mod cluster;
+mod cpus;
 mod figures;
 mod usage;
 
@@ -21,6 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::cluster::{REPLICAS, ScaleCluster};
+use self::cpus::reserve_cpus;
 pub use self::figures::report;
 use self::figures::{Figure, Figures};
 use self::usage::KernelCounts;
@@ -63,9 +65,10 @@ pub fn scale(flags: &ScaleFlags) -> Result<ExitCode, Failure> {
     if flags.pods > MAX_PODS * u32::from(flags.nodes) {
         return Err(Failure::usage(format!("a worker runs at most {MAX_PODS} pods")));
     }
+    let replica_cpus = reserve_cpus(flags.replica_cpus)?;
     let record = flags.record.as_deref().map(figures::open_record).transpose()?;
-    let (mut cluster, mut figures) =
-        (ScaleCluster::new(flags.node_prefix, flags.patience)?, Figures::new(flags.nodes, flags.pods));
+    let mut cluster = ScaleCluster::new(flags.node_prefix, flags.patience, replica_cpus)?;
+    let mut figures = Figures::new(flags.nodes, flags.pods, flags.replica_cpus);
     let nodes = NodeRuntime::new()?;
     let general = nodes.block_on(async { Handle::current() });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -112,12 +115,13 @@ async fn measure(
     let joined = counts()?;
     figures.note(Figure::WorkersReady, &[joined.seconds_since(&before)]);
     figures.note(Figure::JoinCost, &joined.processor_seconds_since(&before));
-    let reads = deploy(&api, flags.pods).await?;
+    let (reads, delays) = deploy(&api, flags.pods).await?;
     let deployed = counts()?;
     let (seconds, busy) = (deployed.seconds_since(&joined), deployed.processor_seconds_since(&joined));
     figures.note(Figure::PodsReady, &[seconds]);
     figures.note(Figure::PodsCost, &busy);
     figures.note(Figure::Reads, &quantiles(reads));
+    figures.note(Figure::ClientDelay, &quantiles(delays));
     let settle = flags.settle;
     sleep(settle.saturating_sub(joined.at.elapsed()).max(settle.min(REST))).await;
     let before = counts()?;
@@ -166,21 +170,24 @@ async fn growth(api: &Session, process: u32, pods: u32, settle: Duration) -> Res
     Ok(grown.map(|kb| kb * 1024.0 / f64::from(pods)))
 }
 
-/// Starts the pods, and returns the latencies of the reads that ran meanwhile.
+/// Starts the pods, and returns the latencies of the concurrent reads, and how late the client started each.
 ///
 /// Reads start on a fixed schedule and are timed from it. Waiting for each response would hide a stall, because it would
 /// delay all the reads that should have met it.
-async fn deploy(api: &Session, pods: u32) -> Result<Vec<Duration>, Failure> {
+async fn deploy(api: &Session, pods: u32) -> Result<(Vec<Duration>, Vec<Duration>), Failure> {
     let (is_done, path) = (Cell::new(false), format!("{SETS_PATH}/s0"));
     let schedule = std::iter::successors(Some(Instant::now()), |due| Some(*due + READ_EVERY));
     let schedule = stream::iter(schedule).then(async |due| {
         sleep_until(due).await;
         due
     });
-    let read = async |due: Instant| api.find(&path).await.map(|_| due.elapsed());
+    let read = async |due: Instant| {
+        let delay = due.elapsed();
+        api.find(&path).await.map(|_| (due.elapsed(), delay))
+    };
     let reads = schedule.take_while(|_| ready(!is_done.get())).map(read).buffer_unordered(MAX_READS);
     let started = start_pods(api, pods).inspect(|_| is_done.set(true));
-    Ok(futures::try_join!(reads.try_collect::<Vec<_>>(), started)?.0)
+    Ok(futures::try_join!(reads.try_collect::<Vec<_>>(), started)?.0.into_iter().unzip())
 }
 
 /// Creates ReplicaSets, and waits until all their pods are ready.

@@ -35,6 +35,9 @@ pub struct ScaleFlags {
     /// `mesh.patience`: multiplies the failure detection timeouts of all nodes
     #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=60))]
     pub patience: u8,
+    /// Reserve this many CPUs for the replicas; the workers and the client get the others. 0: all share all CPUs
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub replica_cpus: u16,
     /// Time from the last join until the idle load is measured; a bare number is seconds
     #[arg(long, value_name = "DURATION", default_value = "45s", value_parser = duration::or_seconds)]
     pub settle: Duration,
@@ -47,7 +50,7 @@ pub struct ScaleFlags {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  shoal bench report runs.jsonl --svg scale.svg")]
 pub struct ReportFlags {
-    /// File written by `shoal bench scale --record`; the last run of each size is used
+    /// File written by `shoal bench scale --record`; the last run of each size and `--replica-cpus` is used
     #[arg(value_name = "FILE")]
     pub record: PathBuf,
     /// Write a chart of the results to this file

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::Method;
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::{CloneFlags, CpuSet, sched_setaffinity, unshare};
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -57,11 +58,13 @@ pub struct ScaleCluster {
     /// The replicas, then the last worker.
     children: Vec<Child>,
     token: String,
+    /// `None` if the replicas share the CPUs of this process.
+    replica_cpus: Option<CpuSet>,
 }
 
 impl ScaleCluster {
     /// Moves the calling thread, and those that it starts, into the new network.
-    pub fn new(node_prefix: u8, patience: u8) -> Result<Self, Failure> {
+    pub fn new(node_prefix: u8, patience: u8, replica_cpus: Option<CpuSet>) -> Result<Self, Failure> {
         unshare(CloneFlags::CLONE_NEWNET).map_err(|error| {
             Failure::from(error).context("creating a network namespace requires root; run with sudo")
         })?;
@@ -78,7 +81,7 @@ impl ScaleCluster {
         }
         let settings = format!("{SETTINGS}[network]\nnode_prefix = {node_prefix}\n[mesh]\npatience = {patience}\n");
         std::fs::write(dir.join("all.toml"), settings)?;
-        Ok(Self { dir, workers_dir, children: Vec::new(), token: String::new() })
+        Ok(Self { dir, workers_dir, children: Vec::new(), token: String::new(), replica_cpus })
     }
 
     /// Those of the replicas.
@@ -90,8 +93,7 @@ impl ScaleCluster {
     pub async fn start_replicas(&mut self) -> Result<Session, Failure> {
         self.spawn(0)?;
         let (api, token) = until(async || {
-            let kubeconfig = std::fs::read_to_string(self.dir.join("n0").join(boot::ADMIN_KUBECONFIG))?;
-            let api = Session::from_text(&kubeconfig, &format!("https://{}:6443", address(0))).await?;
+            let api = self.connect().await?;
             // A replica that is still starting would put the level that workers need off by half a minute.
             let said = api.get(QUORUM, JSON).await?;
             if said.pointer("/featureLevel/cluster") != said.pointer("/featureLevel/release") {
@@ -112,7 +114,13 @@ impl ScaleCluster {
                 .ok_or_else(|| Failure::new("the cluster does not have three voters"))
         })
         .await?;
-        Ok(api)
+        // A connection from before the first join stays on the voter's general threads.
+        self.connect().await
+    }
+
+    async fn connect(&self) -> Result<Session, Failure> {
+        let kubeconfig = std::fs::read_to_string(self.dir.join("n0").join(boot::ADMIN_KUBECONFIG))?;
+        Session::from_text(&kubeconfig, &format!("https://{}:6443", address(0))).await
     }
 
     /// Starts `count` workers on `runtime`, and returns them once all are Ready.
@@ -211,6 +219,10 @@ impl ScaleCluster {
         up.stdin(Stdio::null()).stderr(std::fs::File::create(self.log(nth))?);
         // SAFETY: between fork and exec only one system call is made.
         unsafe { up.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
+        if let Some(cpus) = self.replica_cpus.filter(|_| nth < REPLICAS) {
+            // SAFETY: as above.
+            unsafe { up.pre_exec(move || Ok(sched_setaffinity(Pid::from_raw(0), &cpus)?)) };
+        }
         let child = up.spawn()?;
         let id = child.id();
         self.children.push(child);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write as _;
+use std::num::NonZeroU16;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -22,6 +23,7 @@ pub enum Figure {
     PodCost,
     NetPodCost,
     Reads,
+    ClientDelay,
     Worker,
     Replicas,
     Traffic,
@@ -58,6 +60,7 @@ impl Figure {
             Self::PodCost => ("CPU time per pod start", "# ms: workers #, replicas #"),
             Self::NetPodCost => ("the same without idle load", "# ms: workers #, replicas #"),
             Self::Reads => ("concurrent reads", "p50 #, p99 # ms"),
+            Self::ClientDelay => ("of that, the client's delay", "p50 #, p99 # ms"),
             Self::Worker => ("idle, one worker", "# MB, # % of a core"),
             Self::Replicas => ("idle, all replicas", "# MB, # % of a core"),
             Self::Traffic => ("idle, sent per node", "# bytes/s in # packets/s"),
@@ -84,14 +87,17 @@ impl Figure {
 pub struct Figures {
     workers: u16,
     pods: u32,
+    /// `None` if all nodes shared all CPUs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replica_cpus: Option<NonZeroU16>,
     #[serde(default)]
     pub failed: bool,
     values: BTreeMap<Figure, Vec<f64>>,
 }
 
 impl Figures {
-    pub fn new(workers: u16, pods: u32) -> Self {
-        Self { workers, pods, failed: false, values: BTreeMap::new() }
+    pub fn new(workers: u16, pods: u32, replica_cpus: u16) -> Self {
+        Self { workers, pods, replica_cpus: NonZeroU16::new(replica_cpus), failed: false, values: BTreeMap::new() }
     }
 
     /// Prints one, and keeps it.
@@ -135,13 +141,13 @@ pub fn report(flags: &ReportFlags) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The last run of each size, the smallest first. A failed run does not replace a complete one.
+/// The last run of each number of reserved CPUs and size, the smallest first. A failed run does not replace a complete one.
 fn read(lines: &str) -> Result<Vec<Figures>, Failure> {
-    let mut runs = BTreeMap::<(u16, u32), Figures>::new();
+    let mut runs = BTreeMap::<(Option<NonZeroU16>, u16, u32), Figures>::new();
     for (index, line) in lines.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let run: Figures = serde_json::from_str(line)
             .map_err(|_| Failure::new(format!("line {} is not a record of `shoal bench scale`", index + 1)))?;
-        let size = (run.workers, run.pods);
+        let size = (run.replica_cpus, run.workers, run.pods);
         if !run.failed || runs.get(&size).is_none_or(|earlier| earlier.failed) {
             runs.insert(size, run);
         }
@@ -164,11 +170,15 @@ fn table(runs: &[Figures]) -> String {
     let rows = measured.into_iter().map(|figure| {
         row(figure.text().0, &|run| run.values.get(&figure).map_or("not reached".into(), |values| figure.show(values)))
     });
-    head.into_iter().chain(rows).collect()
+    let cpus = |run: &Figures| run.replica_cpus.map_or("shared".into(), |count| count.to_string());
+    let cpus = runs.iter().any(|run| run.replica_cpus.is_some()).then(|| row("CPUs of the replicas", &cpus));
+    head.into_iter().chain(cpus).chain(rows).collect()
 }
 
 /// Each figure as a multiple of that of the smallest run; both axes are logarithmic.
+/// Only the runs with the fewest reserved CPUs are drawn.
 fn drawing(runs: &[Figures]) -> String {
+    let runs = runs.chunk_by(|one, next| one.replica_cpus == next.replica_cpus).next().unwrap_or_default();
     let [left, right, top, bottom] = PLOT;
     let lines = DRAWN.map(|(figure, nth, ..)| {
         let first = runs.first().and_then(|run| run.value(figure, nth));
@@ -224,6 +234,15 @@ mod tests {
              | a new Service at a worker | p50 12.3, p99 250 ms | not reached |\n"
         );
         assert!(drawing(&runs).contains(r#"<polyline points="60,270 460,20""#), "four times as long is the top");
+    }
+
+    #[test]
+    fn runs_with_reserved_cpus_have_their_own_columns() {
+        let [reserved, shared] = [1, 0].map(|cpus| serde_json::to_string(&Figures::new(3, 9, cpus)).unwrap());
+        assert_eq!(shared, r#"{"workers":3,"pods":9,"failed":false,"values":{}}"#);
+        let runs = read(&format!("{reserved}\n{shared}")).unwrap();
+        assert!(table(&runs).ends_with("| CPUs of the replicas | shared | 1 |\n"));
+        assert_eq!(drawing(&runs), drawing(&runs[..1]));
     }
 
     #[test]
