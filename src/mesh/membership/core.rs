@@ -366,6 +366,9 @@ impl FullMembership {
         }
         self.gossips = news && self.gossip.is_some();
         let mut shared = self.shared.lock();
+        if self.detector.resume(now, &shared.roster) {
+            self.sync.resume(now, &self.settings);
+        }
         if let Some(me) = shared.roster.get_mut(ME).filter(|me| me.number != number) {
             (me.number, me.incarnation) = (number, 0);
         }

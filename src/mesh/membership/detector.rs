@@ -39,6 +39,8 @@ const MAX_LAG: Duration = Duration::from_millis(150);
 /// Extra time for a late worker, for each check that is running. When many are late at once, a stall of this node or of the
 /// network is likelier than a mass failure, and indirect probes would add a handshake for each of them.
 const WAIT_PER_CHECK: Duration = Duration::from_millis(4);
+/// The period of the timers of a node that knows no other member.
+pub(super) const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Whom a node of a large cluster asks while nobody is silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -140,6 +142,8 @@ pub(super) struct Detector {
     settings: MembershipSettings,
     checks: Vec<Check>,
     next_probe: Timestamp,
+    /// Whether `next_probe` was put off because there is no member to probe.
+    pub is_idle: bool,
     /// In a large cluster: when the successor is asked, how often it was, and how many neighbours a sweep still has to ask.
     next_successor: Timestamp,
     turns: u32,
@@ -167,6 +171,7 @@ impl Detector {
             settings,
             checks,
             next_probe,
+            is_idle: false,
             next_successor: now,
             turns: 0,
             sweep: 0,
@@ -218,8 +223,22 @@ impl Detector {
                 self.lag -= self.lag / 12;
             }
             self.probe(now, roster, dice, &mut acts);
+            if is_alone(roster) {
+                self.is_idle = true;
+                self.next_probe = now + IDLE_PERIOD;
+            }
         }
         acts
+    }
+
+    /// Returns to the usual probe period when the first other member appears. Returns whether it did so now.
+    pub(super) fn resume(&mut self, now: Timestamp, roster: &Roster) -> bool {
+        let resumes = self.is_idle && !is_alone(roster);
+        if resumes {
+            self.is_idle = false;
+            self.next_probe = self.next_probe.min(now + self.settings.probe_period);
+        }
+        resumes
     }
 
     fn probe_rings(&mut self, now: Timestamp, pace: RingPace, roster: &Roster, dice: &mut Dice, acts: &mut Vec<Act>) {
@@ -483,6 +502,10 @@ impl Detector {
             check.receipts += 1;
         }
     }
+}
+
+fn is_alone(roster: &Roster) -> bool {
+    roster.active() == 0 && roster.down() == 0
 }
 
 /// Whether the check is still about this life of the member, not refuted.

@@ -84,6 +84,12 @@ impl SyncState {
         self.due = self.due.min(now + HASTE);
     }
 
+    /// The first other member has appeared.
+    pub(super) fn resume(&mut self, now: Timestamp, settings: &MembershipSettings) {
+        self.due = self.due.min(now + HASTE / 2);
+        self.reach_due = self.reach_due.min(now + settings.reach_period);
+    }
+
     /// This node is no newcomer.
     pub(super) fn settle(&mut self) {
         self.settled = true;
@@ -105,6 +111,10 @@ impl FullMembership {
             {
                 self.send_ask(peer);
             }
+        }
+        if self.detector.is_idle {
+            self.sync.due = now + super::detector::IDLE_PERIOD;
+            self.sync.reach_due = self.sync.due;
         }
         if self.sync.seeds_due.is_some_and(|due| due <= now) {
             self.ask_seeds(now);

@@ -84,6 +84,26 @@ fn a_seed_of_unknown_name_is_asked_until_somebody_answers() {
 }
 
 #[test]
+fn single_node_sleeps_until_a_member_appears() {
+    let mut a = node("a", 1);
+    let mut now = START;
+    for _ in 0..12 {
+        now = a.next_due().expect("it lives");
+        a.due(now);
+    }
+    assert!(now.since(START) > Duration::from_secs(30), "{:?}", now.since(START));
+    let mut b = Membership::new(&id("b"), 1, Meta::default(), MembershipSettings::default(), 3, now).expect("small");
+    b.join(now, [seed()]);
+    now = talk(&mut a, &mut b, now, Duration::from_secs(1));
+    assert_eq!(life(&a.view(), "b").0, Life::Alive);
+    let end = now + Duration::from_secs(2);
+    while let Some(due) = a.next_due().filter(|due| *due < end) {
+        a.due(due);
+    }
+    assert_ne!(life(&a.view(), "b").0, Life::Alive, "the silence of the new member was not noticed");
+}
+
+#[test]
 fn two_meet_and_know_what_the_other_tells() {
     let (a, b, _) = pair();
     assert_eq!(life(&a.view(), "b"), (Life::Alive, 5));
