@@ -40,12 +40,13 @@ pub fn read(text: &str) -> Result<Vec<FileSetting>, MalformedLine> {
         MalformedLine { line, reason }
     })?;
     let mut entries = Vec::new();
-    collect(text, &[], table.get_ref(), &mut entries)?;
+    let newlines: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
+    collect(&newlines, &[], table.get_ref(), &mut entries)?;
     Ok(entries)
 }
 
 fn collect(
-    text: &str,
+    newlines: &[usize],
     prefix: &[String],
     table: &DeTable<'_>,
     entries: &mut Vec<FileSetting>,
@@ -53,9 +54,9 @@ fn collect(
     for (name, value) in table {
         let path = [prefix, &[name.get_ref().to_string()]].concat();
         let key = path.join(".");
-        let line = line(text, name.span().start);
+        let line = newlines.partition_point(|offset| *offset < name.span().start) + 1;
         if let DeValue::Table(inner) = value.get_ref() {
-            collect(text, &path, inner, entries)?;
+            collect(newlines, &path, inner, entries)?;
             continue;
         }
         let value = convert(value.get_ref()).ok_or_else(|| MalformedLine {
