@@ -32,6 +32,7 @@ use shoal_plan::cluster::restore;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 use shoal_world::task::{RestartPolicy, TaskError, TaskObserver};
+use shoal_world::tick;
 use source::TableSource;
 pub use status::{EdgeHandle, EdgeReport};
 
@@ -111,7 +112,7 @@ impl EdgeSupervisor {
             }
             let pause = if status.log.is_empty() { CHECK_EVERY } else { COLLECT_EVERY };
             self.handle.publish(link.greeting.pid, status, source.is_advertised());
-            if timeout(pause, self.handle.applied.wake.notified()).await.is_ok() {
+            if tick::wait_for(pause, self.handle.applied.wake.notified()).await.is_ok() {
                 sleep(COALESCE).await;
             }
             if fallback.as_ref().is_some_and(|fallback| fallback.retry_at <= Instant::now()) {

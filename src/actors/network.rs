@@ -16,14 +16,12 @@ pub mod tunnel_reports;
 
 use std::time::Duration;
 
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::Interval;
 
 /// How often it is looked whether somebody else has changed the node's rules.
 const REPAIR_EVERY: Duration = Duration::from_secs(2);
 
 /// Ticks for that. Those that are made together stay together, and wake an idle node once.
 fn repairs() -> Interval {
-    let mut ticks = interval_at(Instant::now() + REPAIR_EVERY, REPAIR_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    ticks
+    shoal_world::tick::interval(REPAIR_EVERY)
 }

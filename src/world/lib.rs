@@ -21,6 +21,7 @@ pub mod task;
 pub mod test_clock;
 pub mod text_file;
 pub mod threads;
+pub mod tick;
 
 use std::sync::Arc;
 

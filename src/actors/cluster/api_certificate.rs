@@ -20,6 +20,7 @@ use shoal_mesh::member::Life;
 use shoal_model::NodeId;
 use shoal_store::Store;
 use shoal_world::World;
+use shoal_world::tick;
 
 /// Most addresses in the certificate. Clients find the API at further ones too, by the name that kubeconfigs give.
 const MAX_ADDRESSES: usize = 128;
@@ -140,7 +141,7 @@ impl ApiCertificate {
                 changed = settings.changed() => changed?,
                 changed = view.changed() => changed?,
                 changed = own.changed() => changed?,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tick::sleep(LOOK_EVERY) => {}
             }
         }
     }

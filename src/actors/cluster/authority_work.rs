@@ -18,9 +18,12 @@ use shoal_registry::Registry;
 use shoal_registry::slow_calls::until_slow;
 use shoal_store::Record;
 use shoal_view::Watcher;
+use shoal_world::tick;
 
 /// How often is looked whether the authority works here now.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The interval of [`AuthorityWork::keep`] while the store does not change. Only the age of keys matters then.
+const KEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval of [`AuthorityWork::prune`].
 const PRUNE_EVERY: Duration = Duration::from_hours(1);
@@ -82,9 +85,18 @@ impl AuthorityPlace {
         let mut due = true;
         let mut slow = SlowObjects::default();
         let mut pruned = tokio::time::Instant::now();
+        let mut kept_revision = None;
+        let mut kept_at = pruned;
         loop {
             if self.authority_service.is_open() {
-                if let Err(error) = work.keep().await {
+                let revision = store.revision();
+                let is_outdated =
+                    kept_revision.replace(revision) != Some(revision) || kept_at.elapsed() >= KEEP_INTERVAL;
+                if is_outdated {
+                    kept_at = tokio::time::Instant::now();
+                }
+                if is_outdated && let Err(error) = work.keep().await {
+                    kept_revision = None;
                     tracing::warn!(what = W::NAME, error = error.message, "the operation must be retried");
                 }
                 if pruned.elapsed() >= PRUNE_EVERY {
@@ -100,7 +112,7 @@ impl AuthorityPlace {
             }
             tokio::select! {
                 _ = watcher.next() => due = true,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tick::sleep(LOOK_EVERY) => {}
             }
         }
     }

@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 pub use self::metrics::BackupMetrics;
 pub use self::record::status;
@@ -33,6 +33,7 @@ use shoal_plan::cluster::backups::{CONFIG_MAP, MAX_FILES};
 use shoal_plan::cluster::restore;
 use shoal_store::Store;
 use shoal_store::backup::Head;
+use shoal_world::tick;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -90,7 +91,7 @@ impl Backups {
             if let Err(status) = Box::pin(scheduler.step()).await {
                 tracing::debug!(error = %status.message, "failed to update the record of backups");
             }
-            let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+            let _ = tick::wait_for(POLL_INTERVAL, changes.changed()).await;
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_mesh::handle::Mesh;
 use shoal_runtime::machine;
+use shoal_world::tick;
 
 /// How often is looked; gossip itself tells only what has changed enough.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ async fn tell(mesh: &Mesh) -> Result<(), ActorProcessingErr> {
             mesh.tell(|meta| meta.load_millicores = load);
             told = load;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tick::sleep(LOOK_EVERY).await;
     }
 }
 

@@ -26,6 +26,7 @@ use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, SharedSort as _};
 use shoal_plan::cluster::manifests::{ApplyPhase, ManifestReport, digest, retry_delay};
 use shoal_plan::cluster::restore;
+use shoal_world::tick;
 
 /// A file is read once two consecutive scans have found it unchanged.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,7 +94,9 @@ impl ManifestDirectory {
                 };
                 loop {
                     Box::pin(directory.step()).await?;
-                    sleep(if directory.scanned.is_empty() { IDLE_INTERVAL } else { SCAN_INTERVAL }).await;
+                    let pause =
+                        if directory.scanned.is_empty() { tick::sleep(IDLE_INTERVAL) } else { sleep(SCAN_INTERVAL) };
+                    pause.await;
                 }
             }
         }))

@@ -14,6 +14,7 @@ use crate::supervisor::Child;
 use shoal_mesh::join::MAX_PEERS;
 use shoal_mesh::member::SharedView;
 use shoal_store::Store;
+use shoal_world::tick;
 
 /// Least time between two writes, once [`FEW`] others are known.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -69,7 +70,7 @@ impl Remember {
             if self.remembered.peers.len() >= FEW {
                 tokio::time::sleep(PAUSE).await;
             }
-            if let Ok(changed) = tokio::time::timeout(LOOK_EVERY, self.view.changed()).await {
+            if let Ok(changed) = tick::wait_for(LOOK_EVERY, self.view.changed()).await {
                 changed?;
             }
         }

@@ -25,6 +25,7 @@ use shoal_mesh::identity::{Bundle, Identity, LiveIdentity, NodeRequest, OwnAutho
 use shoal_model::{ObjectKey, Scope};
 use shoal_store::Store;
 use shoal_view::{ObjectCache, Watcher};
+use shoal_world::tick;
 
 /// How often is looked at what time alone changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -81,7 +82,7 @@ impl TrustSync {
             tokio::select! {
                 () = watcher.changed() => {}
                 _ = own.changed() => {}
-                () = tokio::time::sleep(wait) => {}
+                () = tick::sleep(wait) => {}
             }
         }
     }

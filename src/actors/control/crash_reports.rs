@@ -20,6 +20,7 @@ use shoal_plan::write;
 use shoal_registry::Registry;
 use shoal_registry::identity::CONTROLLER_PREFIX;
 use shoal_world::task::TaskError;
+use shoal_world::tick;
 
 /// While there are crashes, they are sent this often, so that a replica that was down learns of them.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -85,7 +86,7 @@ impl CrashReports {
                     announced.insert(work.clone());
                 }
             }
-            tokio::time::sleep(INTERVAL).await;
+            tick::sleep(INTERVAL).await;
         }
     }
 

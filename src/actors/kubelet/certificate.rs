@@ -22,6 +22,7 @@ use shoal_kube::resource::id;
 use shoal_mesh::identity::{Credential, KubeletCertificate, LiveIdentity, request};
 use shoal_model::ObjectKey;
 use shoal_view::Stored as _;
+use shoal_world::tick;
 
 /// The interval of the check, which sends no message while the certificate is current.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -72,7 +73,7 @@ impl ServingRenewal {
                     }
                 }
             }
-            tokio::time::sleep(pause).await;
+            tick::sleep(pause).await;
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::edge_process::{EdgeHandle, EdgeReport};
 use crate::executor::Executor;
@@ -22,6 +22,7 @@ use shoal_plan::write::annotations_at;
 use shoal_plan::{Command, Follows, select};
 use shoal_view::ObjectCache;
 use shoal_world::task::TaskError;
+use shoal_world::tick;
 
 /// The annotation of a Node with the ports that its proxy failed to bind.
 const PORT_ERRORS: &str = "shoal.dev/ingress-port-errors";
@@ -59,7 +60,7 @@ impl IngressNode {
             tokio::select! {
                 outcome = reports.changed() => outcome?,
                 () = changed.notified() => {}
-                () = sleep(REPEAT_EVERY) => {}
+                () = tick::sleep(REPEAT_EVERY) => {}
             }
             nodes.take();
             let Some(report) = reports.borrow_and_update().clone() else { continue };

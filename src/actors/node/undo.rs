@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::service::Service as Task;
 use crate::settings::LiveSettings;
@@ -12,6 +12,7 @@ use shoal_procedure::undo::retention::HistoryLimits;
 use shoal_registry::Registry;
 use shoal_runtime::volume::{LocalVolumes, TrashLimits};
 use shoal_world::task::{TaskError, spawn_blocking};
+use shoal_world::tick;
 
 /// How often the free disk space is checked. A workload can fill the margin above the eviction threshold quickly.
 const SPACE_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,7 +70,7 @@ async fn sweep_trash(
         let is_changed = tokio::select! {
             biased;
             () = volumes.trash().changed() => true,
-            () = sleep(SPACE_INTERVAL) => false,
+            () = tick::sleep(SPACE_INTERVAL) => false,
         };
         let is_due = is_changed || expired_at.elapsed() >= EXPIRY_INTERVAL.min(settings.current().undo.keep / 16);
         if is_due {

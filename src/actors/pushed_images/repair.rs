@@ -22,6 +22,7 @@ use shoal_procedure::undo::resources::NAMESPACES;
 use shoal_store::Store;
 use shoal_store::record::UNDO_HISTORY;
 use shoal_world::pool;
+use shoal_world::tick;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two probes of a catalog's holders. It grows while copies fail.
@@ -64,7 +65,7 @@ pub fn child(images: Arc<PushedImages>) -> Child {
         let images = images.clone();
         async move {
             while !is_responsible(&images.store) {
-                sleep(POLL_INTERVAL).await;
+                tick::sleep(POLL_INTERVAL).await;
             }
             // A long copy must not keep a namespace at its limit.
             futures::future::join(Box::pin(keep_repairing(&images)), Box::pin(keep_collecting(&images))).await;
@@ -88,7 +89,7 @@ async fn keep_repairing(images: &PushedImages) {
         if !keys.is_empty() {
             repair_due(images, &catalogs, &mut rounds).await;
         }
-        sleep(POLL_INTERVAL).await;
+        tick::sleep(POLL_INTERVAL).await;
     }
 }
 

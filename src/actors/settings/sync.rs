@@ -31,6 +31,7 @@ use shoal_registry::admission::PodSecuritySettings;
 use shoal_store::{ReplicaRole, Store};
 use shoal_view::{ObjectCache, Stored as _, Watcher};
 use shoal_world::clock::Clock;
+use shoal_world::tick;
 
 /// The interval until the cache is filled and the Node exists.
 const STARTING_INTERVAL: Duration = Duration::from_millis(100);
@@ -159,7 +160,7 @@ impl SettingsSync {
             let wait = self.turn(&mut progress).await;
             tokio::select! {
                 () = watcher.changed() => {}
-                () = tokio::time::sleep(wait) => {}
+                () = tick::sleep(wait) => {}
             }
         }
     }

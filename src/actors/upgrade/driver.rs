@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::node::UpgradeNode;
 use super::record::StoredOperation;
@@ -18,6 +18,7 @@ use shoal_procedure::upgrade::planner::{self, UpgradeAction};
 use shoal_procedure::upgrade::rules;
 use shoal_registry::store_failure;
 use shoal_store::level;
+use shoal_world::tick;
 
 /// The interval at which the record is read while no operation runs.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,7 +60,7 @@ pub fn child(node: Arc<UpgradeNode>) -> Child {
                 });
                 let delay = node.settings.current().upgrade.finalize_after;
                 node.set_finalizes_at(clocks.upgraded_since.map(|since| since + delay));
-                sleep(pause).await;
+                tick::sleep(pause).await;
             }
         }
     })

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::rows;
 use crate::Registry;
@@ -13,6 +13,7 @@ use shoal_procedure::undo::retention::{HistoryLimits, MIN_ROW_BYTES, plan_expiry
 use shoal_store::record::{UNDO_HISTORY, UNDO_SECRETS};
 use shoal_store::{ChangeKind, Store, Txn};
 use shoal_world::pool;
+use shoal_world::tick;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time for which new rows are not examined, and for which expired rows are collected into one transaction.
@@ -50,7 +51,7 @@ impl Registry {
         let mut last: Option<LastScan> = None;
         let mut purged = Revision(0);
         loop {
-            sleep(CHECK_INTERVAL).await;
+            tick::sleep(CHECK_INTERVAL).await;
             purged = self.purge_change_log(purged);
             let limits = *self.history.limits.read();
             let Some(mut limits) = limits.filter(|_| self.store.leads()) else {

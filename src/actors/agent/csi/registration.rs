@@ -21,6 +21,7 @@ use shoal_runtime::csi::{
     AnnouncedPlugin, CsiPlugin, CsiPlugins, IdentifiedPlugin, PluginHandler, Registrar, RegistrarSocket,
 };
 use shoal_world::task::{RestartPolicy, Tasks};
+use shoal_world::tick;
 
 /// How often the directory is read.
 const SCAN_EVERY: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ pub async fn run(parts: CsiServices, plugins: Arc<CsiPlugins>, supervisor: Tasks
             // Planned again at the next scan.
             let _ = csi.write(command).await;
         }
-        sleep(SCAN_EVERY).await;
+        tick::sleep(SCAN_EVERY).await;
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use ractor::ActorRef;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{interval, sleep};
 
 use super::{DeviceServices, NodeDevices};
 use crate::agent::message::Message;
@@ -17,6 +17,7 @@ use shoal_plan::devices::inventory::DeviceSource;
 use shoal_plan::devices::offers::{KindOffer, OfferContext, distinct_devices};
 use shoal_plan::devices::{PoolDevice, requested_by};
 use shoal_world::task::spawn_blocking;
+use shoal_world::tick;
 
 /// The interval at which the CDI directories are read. Without CDI files, that is two failed system calls.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
@@ -49,20 +50,20 @@ pub async fn run(parts: DeviceServices, agent: ActorRef<Message>) {
     let mut changes = parts.devices.changes.subscribe();
     changes.mark_changed();
     let mut timer = interval(SCAN_INTERVAL);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut log = ProblemLog::default();
     loop {
         tokio::select! {
-            _ = timer.tick() => {
-                let problems = offer_cdi_devices(&parts).await;
-                log.report(&parts, problems).await;
-                expire(&parts, &agent).await;
-            }
-            _ = changes.changed() => {
-                publish(&parts, &agent).await;
-                sleep(CHANGE_INTERVAL).await;
-            }
-        }
+                    _ = timer.tick() => {
+        timer.reset_at(tick::deadline(SCAN_INTERVAL, tick::STEP));
+                        let problems = offer_cdi_devices(&parts).await;
+                        log.report(&parts, problems).await;
+                        expire(&parts, &agent).await;
+                    }
+                    _ = changes.changed() => {
+                        publish(&parts, &agent).await;
+                        sleep(CHANGE_INTERVAL).await;
+                    }
+                }
     }
 }
 

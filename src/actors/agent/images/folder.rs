@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::index::{FileVersion, ImportIndex, LoadedArchive};
 use super::{ImageServices, NodeImages, check_free_space, display_names};
@@ -21,6 +21,7 @@ use shoal_plan::command::Regarding;
 use shoal_runtime::{Error, Image};
 use shoal_view::Stored as _;
 use shoal_world::task::spawn_blocking;
+use shoal_world::tick;
 
 const FOLDER: &str = "images";
 const SUPPORTED: [&str; 5] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst"];
@@ -68,7 +69,7 @@ pub fn child(node: &NodeImages, data: &Path) -> Child {
                 last_error = error;
                 loader.node.0.images.uploads.expire();
                 loader.report_failures().await;
-                sleep(SCAN_INTERVAL).await;
+                tick::sleep(SCAN_INTERVAL).await;
             }
         }
     })

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::agent::message::Message;
 use crate::agent::node::{self, RuntimeHealth};
@@ -17,6 +17,7 @@ use shoal_model::Backoff;
 use shoal_plan::cluster::pressure::Scarcity;
 use shoal_runtime::PodNetwork;
 use shoal_world::task::{RestartPolicy, TaskHandle, Tasks};
+use shoal_world::tick;
 
 /// The interval at which the Node object and the pod network are reconciled.
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
@@ -132,7 +133,7 @@ async fn tick(agent: ActorRef<Message>) {
     let mut wait = STARTUP_SYNCS.first;
     let mut swept = Instant::now();
     while agent.cast(Message::SyncNode).is_ok() {
-        sleep(wait).await;
+        tick::sleep(wait).await;
         wait = STARTUP_SYNCS.after(wait);
         if swept.elapsed() >= SWEEP_INTERVAL {
             swept = Instant::now();
@@ -144,7 +145,7 @@ async fn tick(agent: ActorRef<Message>) {
 /// Reverts outside changes to the pod network.
 async fn repair(network: Arc<dyn PodNetwork>) {
     loop {
-        sleep(SYNC_INTERVAL).await;
+        tick::sleep(SYNC_INTERVAL).await;
         if let Err(error) = network.repair().await {
             tracing::warn!(%error, "failed to check the pod network");
         }

@@ -23,6 +23,7 @@ use shoal_plan::command::Regarding;
 use shoal_plan::pod::static_pod::set::{FileState, Observation, StaticPodSet};
 use shoal_runtime::Phase;
 use shoal_world::task::{TaskError, spawn_blocking};
+use shoal_world::tick;
 
 /// The name of the checkpoint in the data directory.
 const CHECKPOINT: &str = "static-pods.json";
@@ -72,7 +73,8 @@ async fn follow(parts: &StaticPodServices, path: Option<PathBuf>, stored: Static
         problems.difference(&reported).for_each(|problem| report(parts, problem));
         reported = problems;
         let is_idle = !listing.is_ok_and(|files| !files.is_empty()) && parts.static_pods.objects().is_empty();
-        sleep(if is_idle { IDLE_INTERVAL } else { SCAN_INTERVAL }).await;
+        let pause = if is_idle { tick::sleep(IDLE_INTERVAL) } else { sleep(SCAN_INTERVAL) };
+        pause.await;
     }
 }
 

@@ -31,11 +31,14 @@ use shoal_plan::cluster::node_deletion::DeletedNodes;
 use shoal_plan::cluster::quorum::NodeHealth;
 use shoal_plan::cluster::roles::{self, NodeRole, RoleChange, RoleHolder};
 use shoal_store::{ReplicaRole, Store, WORKER, level};
+use shoal_world::tick;
 
 /// How often the leader looks, and how long it waits for a node that it tells.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// So much less often for each node: a look reads all of them.
 const LOOK_EACH: Duration = Duration::from_millis(1);
+/// The additional wait of a single node whose store does not change.
+const IDLE_INTERVAL: Duration = Duration::from_secs(4);
 /// Bound on one change: joins wait for it.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -77,7 +80,14 @@ impl AuthorityService {
     async fn keep_roles(self: Arc<Self>, mesh: Mesh) -> Result<(), ActorProcessingErr> {
         let (mut since, mut passed_over) = (Instant::now(), PassedOver::default());
         let (began, mut deleted_nodes) = (since, DeletedNodes::default());
+        let mut reconciled = None;
         while !self.store.is_worker() {
+            let is_alone = self.is_open() && self.view.borrow().members.len() == 1 && self.store.members().len() == 1;
+            let revision = self.store.revision();
+            // A single node has no role to change until something is written, such as a join.
+            if std::mem::replace(&mut reconciled, is_alone.then_some(revision)) == Some(revision) && is_alone {
+                let _ = tick::wait_for(IDLE_INTERVAL, self.store.applied(shoal_model::Revision(revision.0 + 1))).await;
+            }
             sleep(LOOK_EVERY + LOOK_EACH * u32::try_from(self.cache.snapshot().nodes().count()).unwrap_or(0)).await;
             if self.is_open() {
                 self.reconcile_role_labels().await;

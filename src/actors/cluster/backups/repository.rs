@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::{record, volumes};
 use crate::cluster::cluster_config::ClusterConfig;
@@ -23,6 +23,7 @@ use shoal_plan::cluster::backups::{BackupFailure, BackupHistory, BackupRecord};
 use shoal_plan::cluster::backups::{REPOSITORY_CONFIG_MAP, REPOSITORY_SECRET};
 use shoal_plan::cluster::restore;
 use shoal_store::backup::{Head, chunks};
+use shoal_world::tick;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The delays after the repository could not be opened.
@@ -75,7 +76,7 @@ pub(super) async fn run(writer: &ReplicaWriter, live: &LiveIdentity, settings: &
         {
             tracing::debug!(error = %status.message, "failed to update the record of backups");
         }
-        let _ = timeout(POLL_INTERVAL, changes.changed()).await;
+        let _ = tick::wait_for(POLL_INTERVAL, changes.changed()).await;
     }
 }
 

@@ -12,6 +12,7 @@ use shoal_model::ObjectKey;
 use shoal_plan::net::routes::paths::PeerPath;
 use shoal_runtime::network::routes::{PodRoutes, UnreachablePeers};
 use shoal_view::ObjectCache;
+use shoal_world::tick;
 
 /// How often the readiness of unreachable nodes is checked. It also groups the nodes of one outage into one event.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -48,7 +49,7 @@ impl UnreachablePods {
                     return;
                 }
             }
-            tokio::time::sleep(REPORT_INTERVAL).await;
+            tick::sleep(REPORT_INTERVAL).await;
             let mut peers = unreachable.borrow().clone();
             reported.retain(|node| peers.contains_key(node));
             let nodes = Arc::clone(self.cache.snapshot().nodes());

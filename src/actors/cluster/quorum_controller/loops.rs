@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ractor::ActorProcessingErr;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::{LOOK_EVERY, LOOK_IDLE, LOOK_WITHIN, QuorumController, health};
 use crate::cluster::link_survey::{self, SURVEY_EVERY};
@@ -15,6 +15,7 @@ use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::quorum::{NodeHealth, Replica, Vacancy};
 use shoal_plan::cluster::roles::{self, Eligibility, VoterCandidate};
 use shoal_store::{ReplicaRole, level};
+use shoal_world::tick;
 
 /// How long a promoted candidate may take to copy the store before the search continues.
 const PROMOTION_TIMEOUT: Duration = Duration::from_mins(10);
@@ -67,7 +68,7 @@ impl QuorumController {
                 biased;
                 changed = view.changed() => changed.map_err(|_| "the mesh has stopped")?,
                 () = surveyed.notified() => {}
-                () = sleep(wait) => {}
+                () = tick::sleep(wait) => {}
             }
         }
     }

@@ -21,6 +21,7 @@ use shoal_plan::net::tunnels::TunnelReport;
 use shoal_plan::net::wireguard::{TunnelNode, TunnelStage};
 use shoal_store::Store;
 use shoal_view::ObjectCache;
+use shoal_world::tick;
 
 /// The interval at which the voters and the mesh's connections are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,7 +121,7 @@ impl TunnelSources {
                 () = changed.notified() => {}
                 _ = settings.changed() => {}
                 _ = lookups.changed() => {}
-                () = sleep(POLL_INTERVAL) => {}
+                () = tick::sleep(POLL_INTERVAL) => {}
             }
         }
     }

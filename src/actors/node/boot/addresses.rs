@@ -4,11 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::cluster::host_addresses;
 use crate::service::Service;
 use crate::supervisor::Child;
+use shoal_world::tick;
 
 /// How long the lookup of a `--join` name may delay a member's start.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +37,7 @@ pub fn check_child(addresses: &[IpAddr]) -> Child {
     Service::child("address-check", move || async move {
         let mut reported: Vec<IpAddr> = Vec::new();
         loop {
-            sleep(CHECK_INTERVAL).await;
+            tick::sleep(CHECK_INTERVAL).await;
             let missing = host_addresses::missing();
             for address in missing.iter().filter(|address| !reported.contains(address)) {
                 tracing::warn!(

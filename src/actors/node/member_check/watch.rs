@@ -30,6 +30,7 @@ use shoal_model::message_pack::decode_named;
 use shoal_store::{ReplicaRole, Store, WORKER};
 use shoal_world::World;
 use shoal_world::task::{RestartPolicy, TaskHandle, spawn_blocking};
+use shoal_world::tick;
 
 /// How long a silent node can delay the opening of a replica. It covers one retransmission.
 const START_TIMEOUT: Duration = Duration::from_millis(400);
@@ -94,7 +95,7 @@ impl StandingWatch {
         let ask = async {
             loop {
                 let is_starting = started.elapsed() < STARTUP;
-                sleep(if is_starting && self.raft_id() != WORKER { MIN_PAUSE } else { MAX_PAUSE }).await;
+                tick::sleep(if is_starting && self.raft_id() != WORKER { MIN_PAUSE } else { MAX_PAUSE }).await;
                 let mut own = self.update(&contacts);
                 if is_starting && self.store.get().is_none() {
                     own.voters.clear();
@@ -123,8 +124,8 @@ impl StandingWatch {
     async fn persist(&self, contacts: &parking_lot::Mutex<Contacts>) {
         let mut saved = contacts.lock().clone();
         let mut view = self.mesh.view();
+        sleep(MIN_PAUSE).await;
         loop {
-            sleep(MIN_PAUSE).await;
             let current = self.update(contacts);
             if current.differs_from(&saved) {
                 let data = self.data.clone();
@@ -133,7 +134,9 @@ impl StandingWatch {
                     _ => tracing::debug!("failed to save the contacts; will retry"),
                 }
             }
-            let _ = timeout(MAX_PAUSE, view.changed()).await;
+            if tick::wait_for(MAX_PAUSE, view.changed()).await.is_ok() {
+                sleep(MIN_PAUSE).await;
+            }
         }
     }
 

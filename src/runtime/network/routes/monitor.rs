@@ -19,6 +19,7 @@ use super::{KernelRoutes, UnreachablePeers};
 use crate::Error;
 use crate::network::link;
 use crate::nft::kept::{Contents, KeptTable};
+use shoal_world::tick;
 
 /// Most peers probed at once. Each direct probe takes an ARP entry; the kernel has 1,024 by default and keeps each for 5 s.
 const MAX_BATCH: usize = 32;
@@ -102,8 +103,7 @@ impl KernelRoutes {
 
     /// Applies the paths that the prober has chosen, and restores the filter table.
     pub(super) async fn follow_probes(&self) {
-        let mut repairs = tokio::time::interval(REPAIR_INTERVAL);
-        repairs.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut repairs = tick::interval(REPAIR_INTERVAL);
         loop {
             tokio::select! {
                 () = self.path_changed.notified() => {
@@ -126,7 +126,7 @@ impl KernelRoutes {
 /// Restores a table whenever another program has changed it.
 async fn keep(table: &KeptTable) -> Result<Infallible, Error> {
     loop {
-        sleep(REPAIR_INTERVAL).await;
+        tick::sleep(REPAIR_INTERVAL).await;
         table.repair().await?;
     }
 }
