@@ -6,6 +6,7 @@ mod again;
 pub mod joining;
 mod node;
 mod progress;
+mod small_host;
 
 use std::io::IsTerminal as _;
 use std::path::Path;
@@ -69,6 +70,8 @@ pub fn run(flags: UpFlags, run_out: RunOut) -> Result<ExitCode, Failure> {
     lock.sign()?;
     install::unit::record(&settings.node.data);
     started::write(&settings.node, &sources)?;
+    small_host::scale_defaults(&mut settings.node, machine::memory_bytes(), machine::process_memory_bytes());
+    shoal_world::tick::enable();
     let control = settings.node.run.clone();
     let runtime = shoal_world::threads::NodeRuntime::new()?;
     let outcome = runtime.block_on(serve(settings.node.clone(), &control));

@@ -90,6 +90,35 @@ pub fn memory_bytes() -> u64 {
     memory(&line_of("/proc/meminfo", "MemTotal:"))
 }
 
+/// The memory that this process may use: the host's, or the lowest limit of its cgroup and of those above it.
+pub fn process_memory_bytes() -> u64 {
+    let files = memory_limit_files(&text_of("/proc/self/cgroup"));
+    let limits = files.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse::<u64>().ok());
+    limits.fold(memory_bytes(), u64::min)
+}
+
+/// Lowers a default size in proportion if `memory_bytes` is below 1 GiB. Zero means that the memory is unknown.
+pub fn scale_to_memory(default_bytes: u64, memory_bytes: u64) -> u64 {
+    match memory_bytes >> 20 {
+        mebibytes @ 1..1024 => default_bytes / 1024 * mebibytes,
+        _ => default_bytes,
+    }
+}
+
+/// `membership` has the format of `/proc/self/cgroup`.
+fn memory_limit_files(membership: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for line in membership.lines() {
+        let (mount, group, name) = match line.split_once(':').and_then(|(_, rest)| rest.split_once(":/")) {
+            Some(("", group)) => ("/sys/fs/cgroup", group, "memory.max"),
+            Some(("memory", group)) => ("/sys/fs/cgroup/memory", group, "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        files.extend(Path::new(group).ancestors().map(|level| Path::new(mount).join(level).join(name)));
+    }
+    files
+}
+
 /// The swap that pods can share under `LimitedSwap`. Logs a warning if there is none.
 pub fn swap_for_pods() -> u64 {
     let bytes = if crate::cgroup::limits_swap() { memory(&line_of("/proc/meminfo", "SwapTotal:")) } else { 0 };
@@ -201,6 +230,13 @@ impl MachineNames {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memory_limits_are_read_up_to_the_root_cgroup() {
+        let expected = ["memory/memory.limit_in_bytes", "a/b/memory.max", "a/memory.max", "memory.max"];
+        let expected = expected.map(|file| Path::new("/sys/fs/cgroup").join(file));
+        assert_eq!(memory_limit_files("5:pids:/c\n4:memory:/\n0::/a/b"), expected);
+    }
 
     #[test]
     fn pods_get_the_servers_that_a_stub_resolver_asks() {
