@@ -37,16 +37,20 @@ pub fn field<'v>(object: &'v Value, name: &str) -> Option<&'v Value> {
     if fields.len() > FEW {
         return fields.get(name);
     }
-    let first = name.as_bytes().first();
-    for (key, value) in fields {
-        // The keys are sorted.
-        match key.as_bytes().first().cmp(&first) {
+    let initial = |text: &str| text.as_bytes().first().copied().unwrap_or_default();
+    let first = initial(name);
+    // The keys are sorted, and `spec`, `status`, `uid` and `value` are among the last.
+    let is_late = first >= b's';
+    let beyond = if is_late { Ordering::Less } else { Ordering::Greater };
+    let mut rest = fields.iter();
+    loop {
+        let (key, value) = if is_late { rest.next_back()? } else { rest.next()? };
+        match initial(key).cmp(&first) {
             Ordering::Equal if is_same(key, name) => return Some(value),
-            Ordering::Greater => break,
+            order if order == beyond => return None,
             _ => {}
         }
     }
-    None
 }
 
 /// Compares two names. For the usual lengths, two overlapping loads are cheaper than a call of `memcmp`.

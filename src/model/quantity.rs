@@ -42,6 +42,34 @@ impl Quantity {
     ///
     /// What is finer than a billionth is rounded away from zero; what is too large is cut to 2^63 - 1.
     pub fn parse_with_family(text: &str) -> Option<(Self, Family)> {
+        Self::parse_common(text).or_else(|| Self::parse_general(text))
+    }
+
+    /// Whether `text` has a common form that [`Self::canonical`] and [`Self::canonical_resource`] leave unchanged.
+    pub fn is_common(text: &str) -> bool {
+        Self::parse_common(text).is_some()
+    }
+
+    /// Reads a number from 1 to 999 with one of the usual suffixes.
+    fn parse_common(text: &str) -> Option<(Self, Family)> {
+        let [first @ b'1'..=b'9', after @ ..] = text.as_bytes() else { return None };
+        let mut number = u32::from(first - b'0');
+        let mut rest = after;
+        while let ([digit @ b'0'..=b'9', after @ ..], ..100) = (rest, number) {
+            number = number * 10 + u32::from(digit - b'0');
+            rest = after;
+        }
+        let (unit, family) = match rest {
+            b"" => (NANOS_PER_UNIT, Family::Decimal),
+            b"m" => (NANOS_PER_UNIT / 1000, Family::Decimal),
+            b"Mi" => (NANOS_PER_UNIT << 20, Family::Binary),
+            b"Gi" => (NANOS_PER_UNIT << 30, Family::Binary),
+            _ => return None,
+        };
+        Some((Self { nano: i128::from(number) * unit }, family))
+    }
+
+    fn parse_general(text: &str) -> Option<(Self, Family)> {
         let (negative, rest) = match text.as_bytes().first()? {
             b'-' => (true, text.get(1..)?),
             b'+' => (false, text.get(1..)?),

@@ -68,10 +68,10 @@ impl Walk {
             (Node::List(node), Value::Array(items)) => items.iter_mut().for_each(|item| self.node(node, item)),
             // Lists of resources are the only maps of quantities: limits, requests, capacities.
             (Node::Map(node), Value::Object(entries)) if matches!(**node, Node::Leaf(Leaf::Quantity)) => {
-                entries.iter_mut().for_each(|(_, amount)| {
+                for amount in entries.values_mut().filter(|amount| !amount.as_str().is_some_and(Quantity::is_common)) {
                     self.node(node, amount);
                     resource(amount);
-                });
+                }
             }
             (Node::Map(node), Value::Object(entries)) => {
                 // No value stands for a time that is not there.

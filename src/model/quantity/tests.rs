@@ -88,3 +88,18 @@ fn canonical_forms_read_back_as_the_same_amount() {
         }
     }
 }
+
+#[test]
+fn common_quantities_are_read_like_all_others() {
+    for number in 0..1100 {
+        for suffix in ["", "m", "Mi", "Gi", ".5", "M", "mi", "e3"] {
+            let text = format!("{number}{suffix}");
+            assert_eq!(Quantity::parse_with_family(&text), Quantity::parse_general(&text), "{text}");
+            if Quantity::is_common(&text) {
+                assert_eq!(Quantity::canonical(&text).as_ref(), Some(&text));
+                assert_eq!(Quantity::canonical_resource(&text).as_ref(), Some(&text));
+            }
+        }
+    }
+    assert_eq!(["100m", "128Mi", "1000m", "010m"].map(Quantity::is_common), [true, true, false, false]);
+}
