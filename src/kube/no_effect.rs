@@ -1,13 +1,13 @@
 //! Warnings about what is accepted and has no effect yet, or not all of it. A field leaves the table when it is obeyed.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::LazyLock;
 
 use serde_json::Value;
 
 use super::json;
 use super::resource::{Resource, id};
+use super::validate::field::Field;
 use shoal_model::{CollectTree as _, ResourceId};
 
 /// A field by its path (`/` between names; a rule about a list is about each item), for which values there is something to
@@ -145,33 +145,25 @@ pub fn of(resource: &Resource, object: &Value) -> Vec<String> {
     }
     let mut found = Vec::new();
     if let Some(node) = KINDS.get(&resource.id) {
-        walk(object, node, &mut String::new(), &mut found);
+        walk(&Field::root(object), node, &mut found);
     }
     found.into_iter().map(|(path, (_, _, why))| format!("{path}: {why}")).collect()
 }
 
-fn walk(value: &Value, node: &Node, path: &mut String, found: &mut Vec<(String, Rule)>) {
-    let length = path.len();
-    if let Value::Array(items) = value {
-        for (at, item) in items.iter().enumerate() {
-            let _ = write!(path, "[{at}]");
-            walk(item, node, path, found);
-            path.truncate(length);
-        }
-        return;
+fn walk(field: &Field, node: &Node, found: &mut Vec<(String, Rule)>) {
+    if field.value().is_array() {
+        return field.items().for_each(|item| walk(&item, node, found));
     }
-    for rule in node.rules.iter().filter(|rule| (rule.1)(value)) {
+    for rule in node.rules.iter().filter(|rule| (rule.1)(field.value())) {
         if !found.iter().any(|(_, known)| known.0 == rule.0) {
-            found.push((path.clone(), *rule));
+            found.push((field.path(), *rule));
         }
     }
     for (name, inner) in &node.inner {
-        let Some(value) = json::field(value, name) else { continue };
-        let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        let (before, after) = if plain { (if path.is_empty() { "" } else { "." }, "") } else { ("[", "]") };
-        [before, name, after].iter().for_each(|part| path.push_str(part));
-        walk(value, inner, path, found);
-        path.truncate(length);
+        let child = field.get(name);
+        if child.is_set() {
+            walk(&if name.contains('/') { field.entry(name) } else { child }, inner, found);
+        }
     }
 }
 

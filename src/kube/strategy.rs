@@ -199,7 +199,9 @@ fn carry_identity(old: &Value, meta: &mut Map<String, Value>) {
 }
 
 fn carry_field(old: &Value, new: &mut Map<String, Value>, field: &str) {
-    match old.get(field) {
+    match json::field(old, field) {
+        // Most writes leave the field alone, and comparing is cheaper than copying.
+        Some(value) if new.get(field) == Some(value) => None,
         Some(value) => new.insert(field.into(), value.clone()),
         None => new.remove(field),
     };

@@ -50,8 +50,9 @@ pub fn container_qos_class(pod: &Value) -> &'static str {
 
 /// Whether `spec.resources` has a request or a limit.
 pub fn has_pod_level_resources(pod: &Value) -> bool {
-    let lists = ["/spec/resources/requests", "/spec/resources/limits"];
-    lists.into_iter().any(|list| json::at(pod, list).as_object().is_some_and(|list| !list.is_empty()))
+    let resources = json::at(pod, "/spec/resources");
+    let is_filled = |list: &Value| list.as_object().is_some_and(|list| !list.is_empty());
+    ["requests", "limits"].into_iter().filter_map(|list| json::field(resources, list)).any(is_filled)
 }
 
 /// The class of objects with a field `resources`.

@@ -12,6 +12,8 @@ use shoal_model::Quantity;
 pub struct Field<'v, 'p> {
     value: &'v Value,
     path: Path<'p>,
+    /// A Bloom filter of the names of its fields. All bits are set unless it is [indexed](Self::indexed).
+    names: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -35,12 +37,19 @@ const NULL: &Value = &Value::Null;
 impl<'v> Field<'v, '_> {
     /// An object as a whole.
     pub fn root(value: &'v Value) -> Field<'v, 'static> {
-        Field { value, path: Path { parent: None, step: Step::Name("") } }
+        Field { value, path: Path { parent: None, step: Step::Name("") }, names: u64::MAX }
+    }
+
+    /// The same field, on which [`Self::get`] rarely searches for an absent name. That pays from about five lookups on.
+    #[must_use]
+    pub fn indexed(&self) -> Self {
+        let names = self.value.as_object().map_or(0, |fields| fields.keys().fold(0, |all, name| all | name_bits(name)));
+        Self { names, ..*self }
     }
 
     /// A field of this one.
     pub fn get<'c>(&'c self, name: &'c str) -> Field<'v, 'c> {
-        self.child(json::field(self.value, name).unwrap_or(NULL), Step::Name(name))
+        self.child(find(self.value, self.names, name), Step::Name(name))
     }
 
     /// The entry of a map.
@@ -62,11 +71,11 @@ impl<'v> Field<'v, '_> {
 
     /// The same place with another value, for what Kubernetes tells on a list in place of an item.
     pub fn holding(&self, value: &'v Value) -> Self {
-        Field { value, ..*self }
+        Field { value, path: self.path, names: u64::MAX }
     }
 
     fn child<'c>(&'c self, value: &'v Value, step: Step<'c>) -> Field<'v, 'c> {
-        Field { value, path: Path { parent: Some(&self.path), step } }
+        Field { value, path: Path { parent: Some(&self.path), step }, names: u64::MAX }
     }
 
     /// Its value.
@@ -136,11 +145,35 @@ impl Path<'_> {
     }
 }
 
+/// Not inlined, because rules have thousands of lookups.
+#[inline(never)]
+fn find<'v>(object: &'v Value, names: u64, name: &str) -> &'v Value {
+    if !object.is_object() || (names != u64::MAX && name_bits(name) & !names != 0) {
+        return NULL;
+    }
+    json::field(object, name).unwrap_or(NULL)
+}
+
+fn name_bits(name: &str) -> u64 {
+    let [first, .., last] = name.as_bytes() else { return 1 };
+    (1 << ((usize::from(*first) + 7 * name.len()) % 64)) | (1 << ((5 * usize::from(*last) + name.len()) % 64))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn indexed_field_has_the_same_children() {
+        let value = json!({ "": 1, "a": 2, "spec": 3, "status": 4, "é": 5 });
+        let root = Field::root(&value).indexed();
+        let replaced = Field::root(NULL).indexed().holding(&value);
+        for name in ["", "a", "b", "spec", "sync", "status", "z", "é"] {
+            assert_eq!((root.get(name).value(), replaced.get(name).value()), (&value[name], &value[name]), "{name}");
+        }
+    }
 
     #[test]
     fn a_path_is_that_of_kubernetes() {

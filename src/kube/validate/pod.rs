@@ -123,6 +123,7 @@ pub fn template(template: &Field, found: &mut Causes) {
 
 /// A pod's spec. `pod` is the pod's name, empty in a template.
 fn spec(spec: &Field, pod: &str, found: &mut Causes) {
+    let spec = &spec.indexed();
     let is_pod = !pod.is_empty();
     let context = Context {
         volumes: volumes::volumes(&spec.get("volumes"), pod, found),

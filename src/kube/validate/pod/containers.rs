@@ -38,7 +38,7 @@ pub fn containers(spec: &Field, pod: &Context, found: &mut Causes) {
     let mut names = Names::new();
     main(&regular, pod, &mut names, found);
     for container in init.items() {
-        before(&container, pod, &mut names, found);
+        before(&container.indexed(), pod, &mut names, found);
     }
     let others = names.clone();
     for container in spec.get("ephemeralContainers").items() {
@@ -51,6 +51,7 @@ fn main<'v>(containers: &Field<'v, '_>, pod: &Context, names: &mut Names<'v>, fo
         return found.required(containers, "");
     }
     for container in containers.items() {
+        let container = container.indexed();
         any(&container, pod, found);
         unique(&container, names, found);
         probes::hooks_and_probes(&container, pod, found);
@@ -173,8 +174,11 @@ fn host_ports(container: &Field, taken: &mut BTreeSet<String>, found: &mut Cause
     for port in container.get("ports").items() {
         let host = port.get("hostPort");
         let number = host.int().unwrap_or(0);
+        if number == 0 {
+            continue;
+        }
         let place = format!("{}/{}/{number}", port.get("protocol").text(), port.get("hostIP").text());
-        if number != 0 && !taken.insert(place.clone()) {
+        if !taken.insert(place.clone()) {
             found.duplicate_as(&host, place);
         }
     }

@@ -100,7 +100,7 @@ pub fn volumes<'v>(volumes: &Field<'v, '_>, pod: &str, found: &mut Causes) -> Vo
     let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| volume.get("name").text()).collect_tree();
     for volume in volumes.items() {
         let (name, before) = (volume.get("name"), found.len());
-        let kind = source(&volume, pod, found);
+        let kind = source(&volume.indexed(), pod, found);
         found.limit(&name, if name.is_empty() { Limit::Required } else { Limit::Name(syntax::label_name) });
         if good.contains_key(name.text()) {
             found.duplicate(&name);

@@ -1,6 +1,6 @@
 //! Containers: variables that hide each other, fractions of bytes, annotations that fields have taken the place of.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
@@ -25,9 +25,10 @@ pub fn containers(annotations: &Field, spec: &Field, found: &mut Warnings) {
         if !annotations.is_empty() {
             profiles(container, annotations, &context, found);
         }
+        let resources = container.get("resources");
         for resource in ["memory", "ephemeral-storage"] {
             for list in ["limits", "requests"] {
-                whole_bytes(&container.get("resources").get(list).entry(resource), found);
+                whole_bytes(&resources.get(list).entry(resource), found);
             }
         }
         variables(&container.get("env"), found);
@@ -65,7 +66,7 @@ fn apparmor_field(annotation: &str) -> Option<Value> {
 
 /// A later variable hides an earlier one of its name, unless it is made of that.
 fn variables(variables: &Field, found: &mut Warnings) {
-    let mut known = HashSet::with_capacity(variables.len());
+    let mut known = BTreeSet::new();
     for variable in variables.items() {
         let name = variable.get("name").text();
         if known.insert(name) {

@@ -35,7 +35,7 @@ const MATCHES_NOTHING: &str = "a null labelSelector results in matching no pod";
 
 /// A new pod, or a template that pods will be made of.
 pub fn pod(pod: &Field, found: &mut Warnings) {
-    let (metadata, spec) = (pod.get("metadata"), pod.get("spec"));
+    let (metadata, spec) = (pod.get("metadata"), pod.get("spec").indexed());
     let annotations = metadata.get("annotations");
     nodes(&spec, found);
     spread(&spec.get("topologySpreadConstraints"), found);

@@ -1,6 +1,6 @@
 //! Ports that several containers of a pod have, or one container twice: they share one network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Warnings;
 use crate::validate::field::Field;
@@ -18,6 +18,9 @@ struct Seen<'v> {
 
 /// The ports of all containers.
 pub fn ports(spec: &Field, found: &mut Warnings) {
+    if are_distinct(spec) {
+        return;
+    }
     let mut seen: BTreeMap<(i64, &str), Vec<Seen>> = BTreeMap::new();
     each_container(spec, |container| {
         for port in container.get("ports").items() {
@@ -47,6 +50,22 @@ pub fn ports(spec: &Field, found: &mut Warnings) {
         }
     });
     names(spec, found);
+}
+
+/// Whether all numbers and all names differ, and no port has a host address. No path needs to be formatted then.
+fn are_distinct(spec: &Field) -> bool {
+    let mut numbers = BTreeSet::new();
+    let mut names = BTreeSet::new();
+    let mut are_distinct = true;
+    each_container(spec, |container| {
+        for port in container.get("ports").items() {
+            let name = port.get("name").text();
+            are_distinct &= numbers.insert(port.get("containerPort").int().unwrap_or(0))
+                && (name.is_empty() || names.insert(name))
+                && !port.get("hostIP").is_set();
+        }
+    });
+    are_distinct
 }
 
 /// How two ports of a number and protocol get into each other's way.

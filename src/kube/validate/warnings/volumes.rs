@@ -38,6 +38,7 @@ impl fmt::Display for File<'_> {
 /// The volumes of a pod.
 pub fn volumes(volumes: &Field, found: &mut Warnings) {
     for volume in volumes.items() {
+        let volume = volume.indexed();
         for (kind, why) in FORMER {
             let source = volume.get(kind);
             match *kind {
