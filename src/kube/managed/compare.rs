@@ -39,9 +39,10 @@ impl Difference {
 
     fn at_depth(old: &Value, new: &Value, place: Place<'_>, depth: usize) -> Self {
         let mut found = Self::default();
+        let changed = if depth < MAX_SHORTCUT_DEPTH { changed_fields(old, new, place) } else { None };
+        let [before, mut after] = changed.unwrap_or_else(|| [parts(old, place), parts(new, place)]);
         let mut before: BTreeMap<_, _> =
-            parts(old, place).into_iter().map(|part| (part.step, (part.value, part.place))).collect_tree();
-        let mut after = parts(new, place);
+            before.into_iter().map(|part| (part.step, (part.value, part.place))).collect_tree();
         // Updates may have an item twice. The last counts.
         if new.is_array() && !before.is_empty() {
             after.reverse();
@@ -110,20 +111,58 @@ fn parts<'v, 's>(value: &'v Value, place: Place<'s>) -> Vec<Part<'v, 's>> {
     let merge = place.merge(value);
     match (&merge, value) {
         (Merge::Fields, Value::Object(object)) => {
-            let part = |(name, value): (&String, &'v Value)| {
-                let is_scalar = !value.is_object() && !value.is_array();
-                Part {
-                    step: field_step(name),
-                    value,
-                    place: if is_scalar { Place::Unknown } else { place.field(name) },
-                }
-            };
-            object.iter().map(part).collect()
+            object.iter().map(|field| field_part(field, place)).collect()
         }
         (Merge::Set | Merge::Keys(_), Value::Array(items)) => {
             let part = |(step, value)| Part { step, value, place: place.item() };
             place.steps(&merge, items).into_iter().map(part).collect()
         }
         _ => Vec::new(),
+    }
+}
+
+/// The [`parts`] of two objects, without the fields that are equal in both. `None` for other values.
+fn changed_fields<'v, 's>(old: &'v Value, new: &'v Value, place: Place<'s>) -> Option<[Vec<Part<'v, 's>>; 2]> {
+    let mut old_fields = old.as_object().filter(|_| matches!(place.merge(old), Merge::Fields))?.iter().peekable();
+    let mut before = Vec::new();
+    let mut after = Vec::new();
+    'fields: for field in new.as_object()? {
+        while let Some(known) = old_fields.next_if(|known| known.0 <= field.0) {
+            if known == field {
+                continue 'fields;
+            }
+            before.push(field_part(known, place));
+        }
+        after.push(field_part(field, place));
+    }
+    before.extend(old_fields.map(|known| field_part(known, place)));
+    Some([before, after])
+}
+
+fn field_part<'v, 's>((name, value): (&String, &'v Value), parent: Place<'s>) -> Part<'v, 's> {
+    let is_scalar = !value.is_object() && !value.is_array();
+    Part { step: field_step(name), value, place: if is_scalar { Place::Unknown } else { parent.field(name) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn difference_is_the_same_without_shortcuts() {
+        let values = [
+            json!({}),
+            json!({ "a": 1, "c": { "x": 1, "y": [2] }, "e": null }),
+            json!({ "b": 1, "c": { "x": 2, "y": [2] }, "d": {}, "e": { "x": 1 } }),
+            json!({ "a": 1, "c": 3, "f": 4 }),
+        ];
+        for old in &values {
+            for new in &values {
+                let [short, full] = [0, MAX_SHORTCUT_DEPTH].map(|at| Difference::at_depth(old, new, Place::Unknown, at));
+                assert_eq!((short.set.0, short.removed.0), (full.set.0, full.removed.0), "{old} {new}");
+            }
+        }
     }
 }

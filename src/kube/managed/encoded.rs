@@ -3,13 +3,15 @@
 //! The fields of an object's creator are as large as the object, and most writes change none of them. Their text is
 //! written directly from a new object, and later copied from one stored version to the next.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::field_set::{FieldSet, field_step};
 use super::place::{Merge, Place};
 use super::scope::{IDENTITY, is_managed};
-use crate::json::{self, close, write_escaped, write_key};
+use crate::json::{self, close, is_plain, write_escaped, write_key};
 use crate::resource::Resource;
 
 /// Structures that built-in types have even if the client has not written them.
@@ -119,10 +121,12 @@ fn write_steps(out: &mut Vec<u8>, value: &Value, place: Place<'_>, has_implied: 
                 let before = out.len();
                 out.extend_from_slice(b"\"f:");
                 write_escaped(out, name);
-                out.extend_from_slice(b"\":");
                 if value.is_string() {
-                    out.extend_from_slice(b"{},");
-                } else if write_field(out, name, value, place, has_implied) {
+                    out.extend_from_slice(b"\":{},");
+                    continue;
+                }
+                out.extend_from_slice(b"\":");
+                if write_field(out, name, value, place, has_implied) {
                     out.push(b',');
                 } else {
                     out.truncate(before);
@@ -130,6 +134,9 @@ fn write_steps(out: &mut Vec<u8>, value: &Value, place: Place<'_>, has_implied: 
             }
         }
         (merge @ (Merge::Set | Merge::Keys(_)), Value::Array(items)) => {
+            if write_named_items(out, &merge, items, place.item()).is_some() {
+                return out.len() > start;
+            }
             let mut steps = place.steps(&merge, items);
             // Of several items with one key, the last counts.
             steps.sort_by(|one, other| one.0.cmp(&other.0));
@@ -144,8 +151,58 @@ fn write_steps(out: &mut Vec<u8>, value: &Value, place: Place<'_>, has_implied: 
     out.len() > start
 }
 
+/// Writes the steps of a list whose only key is `name`, as most lists of a pod have it, without building and escaping each step.
+/// Returns `None`, and writes nothing, for other lists and for names with escapes.
+fn write_named_items(out: &mut Vec<u8>, merge: &Merge<'_>, items: &[Value], place: Place<'_>) -> Option<()> {
+    if !matches!(merge, Merge::Keys(keys) if matches!(keys[..], ["name"])) {
+        return None;
+    }
+    let mut named: Vec<(&[u8], &Value)> = Vec::with_capacity(items.len());
+    for item in items {
+        named.push((json::field(item, "name")?.as_str().map(str::as_bytes).filter(|name| is_plain(name))?, item));
+    }
+    named.sort_by(|one, other| compare_quoted(one.0, other.0));
+    for (name, item) in named.chunk_by(|one, other| one.0 == other.0).filter_map(<[_]>::last) {
+        out.extend_from_slice(br#""k:{\"name\":\""#);
+        out.extend_from_slice(name);
+        out.extend_from_slice(br#"\"}":"#);
+        write_member(out, item, place);
+        out.push(b',');
+    }
+    Some(())
+}
+
+/// Compares two names as if a quote followed each.
+fn compare_quoted(one: &[u8], other: &[u8]) -> Ordering {
+    let common = one.len().min(other.len());
+    let next = |name: &[u8]| name.get(common).copied().unwrap_or(b'"');
+    one.get(..common).cmp(&other.get(..common)).then_with(|| next(one).cmp(&next(other)))
+}
+
 /// Whether a value consists only of empty structures that are always there.
 fn is_blank(value: &Value) -> bool {
     let is_implied = |(name, value): (&String, &Value)| ALWAYS_THERE.contains(&name.as_str()) && is_blank(value);
     value.as_object().is_some_and(|fields| fields.iter().all(is_implied))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::catalog::Catalog;
+    use crate::managed::compare::Difference;
+
+    #[test]
+    fn named_items_are_written_like_decoded_steps() {
+        let pods = Catalog::built_in().by_kind("v1", "Pod").unwrap();
+        let place = Place::root(pods).field("spec").field("containers").item().field("env");
+        for names in [["a", "a b", "a!", "a#", ""], ["b", "a", "b", "é", "ab"], ["a", "\"", "\\", "\n", "b"]] {
+            let items: Value = names.iter().map(|name| json!({ "name": name, "value": "v" })).collect();
+            let mut text = Vec::new();
+            assert!(write_parts(&mut text, &items, place, false, &[]));
+            let decoded = Difference::between(&json!([]), &items, place).set;
+            assert_eq!(String::from_utf8(text).unwrap(), Value::Object(decoded.0).to_string());
+        }
+    }
 }
