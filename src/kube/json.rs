@@ -1,17 +1,18 @@
 //! Reads fields of untyped objects, by JSON pointer; what is missing or of another type reads as empty.
 //!
 //! `read` and `write` convert between values and text on the write path. `scan` is their search in strings.
+//! `walk` uses the same reader to pick parts of stored text.
 
 mod read;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod walk;
 mod write;
 
 use serde_json::Value;
 
-pub(crate) use self::read::Reader;
-pub use self::read::read;
+pub use self::read::{Reader, read};
 pub(crate) use self::scan::is_plain;
 pub(crate) use self::write::write_escaped;
 pub use self::write::{TooDeep, close, write_key, write_string, write_value};

@@ -23,7 +23,7 @@ use shoal_model::{ObjectKey, Revision, json_text};
 
 use crate::Typed;
 use head::Head;
-pub use head::check;
+pub use head::{CheckedHead, check};
 use mentions::Mentions;
 pub use metadata::Metadata;
 use views::ViewSlot;
@@ -86,6 +86,24 @@ impl Object {
             Ok(head) => (head, None),
             Err(reason) => (Head::rescue(&bytes), Some(reason.chars().take(MAX_REASON).collect())),
         };
+        Self::with_head(key, revision, bytes, head, fault)
+    }
+
+    /// Like [`Object::read`], for bytes that are known to be readable. Their types are not checked again.
+    pub fn read_again(key: ObjectKey, revision: Revision, bytes: Bytes) -> Self {
+        let head = Head::skim(&key.resource, &managed_span::strip(&bytes));
+        match head {
+            Some(head) => Self::with_head(key, revision, bytes, head, None),
+            None => Self::read(key, revision, bytes),
+        }
+    }
+
+    /// Like [`Object::read`], for the encoding of the value that `head` was taken from.
+    pub fn checked(key: ObjectKey, revision: Revision, bytes: Bytes, head: CheckedHead) -> Self {
+        Self::with_head(key, revision, bytes, head.0, None)
+    }
+
+    fn with_head(key: ObjectKey, revision: Revision, bytes: Bytes, head: Head, fault: Option<Box<str>>) -> Self {
         let node = head.node.filter(|node| !node.is_empty());
         let ended = matches!(head.phase.as_deref(), Some("Succeeded" | "Failed"));
         Self {
@@ -240,7 +258,11 @@ impl Object {
         self.read_with(|json| Ok(json_text::field(json, "spec")?.map(str::to_owned)))
     }
 
-    fn read_with<T>(&self, read: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, DecodeError> {
+    /// Calls `read` with the JSON without managed fields.
+    ///
+    /// # Errors
+    /// If the object has been deleted, or `read` fails.
+    pub fn read_with<T>(&self, read: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, DecodeError> {
         let fault = |reason| DecodeError { key: self.key.clone(), reason };
         let bytes = self.bytes().ok_or_else(|| fault("the object has been deleted".to_owned()))?;
         read(&managed_span::strip(&bytes)).map_err(|error| fault(error.to_string()))

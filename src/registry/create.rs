@@ -10,6 +10,7 @@ use crate::options::WriteOptions;
 use crate::outcome::Written;
 use crate::target::ResourceRef;
 use crate::write::change::{Change, NewObject};
+use shoal_kube::decode::Format;
 use shoal_kube::resource::Resource;
 use shoal_kube::status::Status;
 use shoal_kube::validate;
@@ -27,13 +28,13 @@ impl Registry {
         self.create_from(caller, ResourceRef::object(resource, namespace, ""), body, None, options).await
     }
 
-    /// Like [`Self::create`]. `json` is the text that `body` was decoded from, which saves encoding it for a retry.
+    /// Like [`Self::create`]. `source` has the bytes that `body` was decoded from, which saves encoding it for a retry.
     pub async fn create_from(
         &self,
         caller: &Caller,
         target: ResourceRef<'_>,
         body: Value,
-        json: Option<Bytes>,
+        source: Option<(Bytes, Format)>,
         options: &WriteOptions,
     ) -> Result<Written, Status> {
         let resource = target.resource;
@@ -41,8 +42,8 @@ impl Registry {
         if resource.conversion.is_some() {
             validate::as_written(resource, None, &body)?;
         }
-        let body = match json.filter(|_| resource.conversion.is_none()) {
-            Some(json) => NewObject::with_json(body, json),
+        let body = match source.filter(|_| resource.conversion.is_none()) {
+            Some((bytes, format)) => NewObject::with_source(body, bytes, format),
             None => NewObject::new(target.to_rules_form(body))?,
         };
         let mut written = self.pipeline(caller, target).put(Change::Create(&body), options).await?;

@@ -4,15 +4,15 @@
 //! object, so nothing is detached in a write that they see.
 
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::errors::parse;
 use shoal_kube::abridged;
 use shoal_kube::decode::Limits;
-use shoal_kube::json;
 use shoal_kube::managed::Managers;
-use shoal_kube::resource::id;
+use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
+use shoal_kube::{default, json};
 use shoal_store::Record;
 use shoal_view::Stored as _;
 
@@ -40,6 +40,18 @@ impl Detached {
         };
         // Earlier releases stored the managers like any other field.
         json::at(&object, "/metadata/managedFields").is_null().then_some((object, Self { managers, spec }))
+    }
+
+    /// Defaults `object`, except for a spec that is stored unchanged.
+    pub fn apply_defaults(&self, resource: &Resource, object: &mut Value) -> Result<(), Status> {
+        if self.spec.is_none() {
+            return default::try_apply(resource, object);
+        }
+        // Defaulting skips a value of the wrong type, but would create a missing spec.
+        let spec = object.as_object_mut().and_then(|fields| fields.insert("spec".into(), Value::Bool(false)));
+        default::try_apply(resource, object)?;
+        json::set(object, "spec", spec.unwrap_or_else(|| Value::Object(Map::new())));
+        Ok(())
     }
 
     /// Moves the parts into `object`.

@@ -8,9 +8,10 @@ use crate::detached::Detached;
 use shoal_kube::decode::Limits;
 use shoal_kube::json::{TooDeep, close, write_key, write_value};
 use shoal_kube::managed::{MAX_ENCODED_DEPTH, Managers};
-use shoal_kube::object::{self, managed_span};
+use shoal_kube::object::{CheckedHead, managed_span};
 use shoal_model::Revision;
 use shoal_store::{OpAction, Record};
+use shoal_view::CheckedVersion;
 
 /// Bound on one object's JSON, in bytes (Kubernetes' own bound on a stored object: 1.5 MiB).
 pub const MAX_OBJECT_BYTES: usize = 3 << 19;
@@ -46,14 +47,18 @@ pub enum Error {
 
 /// Encodes an object for a key of `resource` (as keys spell it); whatever `metadata.resourceVersion` it has is left out.
 pub fn encode(resource: &str, object: &Value) -> Result<Encoded, Error> {
-    encode_with(resource, object, &Detached::default())
+    encode_with(resource, object, &Detached::default()).map(|(encoded, _)| encoded)
 }
 
-/// Like [`encode`], for an object with detached parts.
-pub(crate) fn encode_with(resource: &str, object: &Value, detached: &Detached) -> Result<Encoded, Error> {
+/// Like [`encode`], for an object with detached parts. Also returns the result of its check.
+pub(crate) fn encode_with(
+    resource: &str,
+    object: &Value,
+    detached: &Detached,
+) -> Result<(Encoded, Box<CheckedVersion>), Error> {
     // An object that is shallow, and has fewer bytes than it may have values, needs no walk to check its limits.
-    let encoded = match write(object, detached, MAX_ENCODED_DEPTH) {
-        Ok(encoded) if encoded.value.len() <= Limits::REQUEST.max_nodes => encoded,
+    let (encoded, status_tail) = match write(object, detached, MAX_ENCODED_DEPTH) {
+        Ok(written) if written.0.value.len() <= Limits::REQUEST.max_nodes => written,
         first => {
             check_limits(object, detached).map_err(Error::Unbounded)?;
             match first {
@@ -62,8 +67,9 @@ pub(crate) fn encode_with(resource: &str, object: &Value, detached: &Detached) -
             }
         }
     };
-    object::check(resource, object).map_err(Error::Unreadable)?;
-    Ok(encoded)
+    let head = CheckedHead::of(resource, object, status_tail).map_err(Error::Unreadable)?;
+    let checked = CheckedVersion { json: encoded.value.clone(), splice: encoded.splice, head };
+    Ok((encoded, Box::new(checked)))
 }
 
 fn check_limits(object: &Value, detached: &Detached) -> Result<(), String> {
@@ -77,14 +83,19 @@ fn check_limits(object: &Value, detached: &Detached) -> Result<(), String> {
 }
 
 /// Fails if a field of the object or of its metadata has more than `levels` nested objects and lists.
-fn write(object: &Value, detached: &Detached, levels: usize) -> Result<Encoded, Error> {
+/// Also returns the number of bytes from the key `status` to the end.
+fn write(object: &Value, detached: &Detached, levels: usize) -> Result<(Encoded, Option<u32>), Error> {
     let Detached { managers, spec } = detached;
     let fields = object.as_object().ok_or(Error::Shape)?;
     let metadata = fields.get("metadata").and_then(Value::as_object).ok_or(Error::Shape)?;
     let mut out = Vec::with_capacity(USUAL_BYTES + managers.encoded_bytes());
     let mut splice = 0;
+    let mut status_start = None;
     out.push(b'{');
     for (name, value) in fields {
+        if name == "status" {
+            status_start = Some(out.len());
+        }
         write_key(&mut out, name);
         match (name.as_str(), spec) {
             ("metadata", _) => splice = write_metadata(&mut out, metadata, managers, levels)?,
@@ -97,7 +108,10 @@ fn write(object: &Value, detached: &Detached, levels: usize) -> Result<Encoded, 
     if out.len() > MAX_OBJECT_BYTES {
         return Err(Error::TooLarge(out.len()));
     }
-    Ok(Encoded { value: out.into(), splice: u32::try_from(splice).map_err(|_| Error::Shape)? })
+    let status_tail = status_start.and_then(|start| u32::try_from(out.len() - start).ok());
+    // The log's cache retains the value, so it gets no spare capacity.
+    let value = Bytes::copy_from_slice(&out);
+    Ok((Encoded { value, splice: u32::try_from(splice).map_err(|_| Error::Shape)? }, status_tail))
 }
 
 fn write_metadata(
@@ -203,6 +217,13 @@ mod tests {
     }
 
     #[test]
+    fn status_tail_counts_from_the_key() {
+        let pod = json!({ "metadata": {}, "spec": { "status": 1 }, "status": {} });
+        let (_, tail) = write(&pod, &Detached::default(), MAX_ENCODED_DEPTH).unwrap();
+        assert_eq!(tail, Some(r#""status":{}}"#.len() as u32));
+    }
+
+    #[test]
     fn limits_count_detached_managers() {
         let row = crate::row(shoal_kube::resource::id::CONFIG_MAPS).unwrap();
         let by = Writer { manager: "m", is_named: true, api_version: "v1", subresource: None, now: Timestamp(0) };
@@ -214,7 +235,7 @@ mod tests {
             let (mut attached, mut managers) = (detached.clone(), Managers::detached());
             note_update(row, None, &mut attached, &by);
             managers.note_update(row, None, &mut detached, &by);
-            let encoded = encode_with("x", &detached, &Detached { managers, spec: None });
+            let encoded = encode_with("x", &detached, &Detached { managers, spec: None }).map(|(text, _)| text);
             assert_eq!(encoded, encode("x", &attached));
             assert_eq!(Limits::REQUEST.check(&attached).err().map(Error::Unbounded), encoded.clone().err());
             accepted.push(encoded.is_ok());

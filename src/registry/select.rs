@@ -8,11 +8,13 @@ use serde::Deserialize;
 use crate::errors::parse;
 use crate::options::Selection;
 use shoal_kube::fields;
+use shoal_kube::json::Reader;
 use shoal_kube::resource::{Resource, id};
 use shoal_kube::status::Status;
 use shoal_model::json_text;
 use shoal_model::selector::FieldTerm;
 use shoal_store::{Record, RecordHandle};
+use shoal_view::Stored as _;
 
 /// A text that is copied only where it has escapes.
 #[derive(Deserialize, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +50,7 @@ pub fn field<'r>(resource: &Resource, record: &'r Record, path: &str) -> Result<
         // The watch hub needs the node of every changed pod, often before the cache has decoded the pod.
         if resource.id == id::PODS
             && path == "spec.nodeName"
-            && let Some(name) = node_name(&record.value)
+            && let Some(name) = node_name(record)
         {
             return Ok(name);
         }
@@ -57,10 +59,14 @@ pub fn field<'r>(resource: &Resource, record: &'r Record, path: &str) -> Result<
 }
 
 /// Reads a pod's node without decoding the rest. `None` if the pod is malformed.
-fn node_name(pod: &[u8]) -> Option<String> {
-    let spec = json_text::field(pod, "spec").ok()??;
-    let Some(name) = json_text::field(spec.as_bytes(), "nodeName").ok()? else { return Some(String::new()) };
+fn node_name(pod: &Record) -> Option<String> {
+    let Some(name) = text_at(pod, &["spec", "nodeName"])? else { return Some(String::new()) };
     parse(name.as_bytes()).ok()?.as_str().map(str::to_owned)
+}
+
+/// See [`Reader::text_at`]. `None` if the record is unreadable.
+fn text_at<'r>(record: &'r Record, path: &[&str]) -> Option<Option<&'r str>> {
+    Reader::new(str::from_utf8(&record.value).ok().filter(|_| record.is_readable())?).text_at(path)
 }
 
 /// False if a remembered field rules the version out, so that it need not be unpacked for [`selected`].
@@ -118,7 +124,10 @@ fn key_field<'a>(record: &'a Record, path: &str) -> Option<&'a str> {
 pub fn labels_text(record: &Record) -> Result<&str, Status> {
     let span = record.decoded.labels(|| {
         let field = |object, name| json_text::field(object, name).map_err(|error| unreadable(&error));
-        let labels = field(&record.value, "metadata")?.map_or(Ok(None), |text| field(text.as_bytes(), "labels"))?;
+        let labels = match text_at(record, &["metadata", "labels"]) {
+            Some(labels) => labels,
+            None => field(&record.value, "metadata")?.map_or(Ok(None), |text| field(text.as_bytes(), "labels"))?,
+        };
         let offset = |at: *const u8| u32::try_from(at.addr() - record.value.as_ptr().addr()).unwrap_or(0);
         let span = labels.map(|labels| labels.as_bytes().as_ptr_range());
         Ok::<_, Status>(span.map_or(0..0, |span| offset(span.start)..offset(span.end)))
@@ -152,6 +161,8 @@ mod tests {
             r#"{"spec":{"nodeName":null}}"#,
             r#"{"spec":{"nodeName":7}}"#,
             "{}",
+            r#"{"metadata":{},"spec":{"nodeName":"n\u0031"}}"#,
+            r#"{"metadata":{},"spec":{"nodeSelector":{"nodeName":"n"},"nodeName":null}}"#,
         ] {
             let record = Record::copied(pods.key("a", "b"), Revision(1), json.into());
             let expected = fields::value(pods, &parse(json.as_bytes()).unwrap(), "spec.nodeName");

@@ -5,6 +5,7 @@
 //! The copy itself is a [`shoal_plan::Snapshot`]. Tasks that read the store directly use a [`Watcher`].
 
 mod cache;
+mod checked;
 mod directories;
 pub mod feed;
 mod held;
@@ -14,6 +15,7 @@ mod watcher;
 
 pub use cache::overlay::CacheOverlay;
 pub use cache::{Error, ObjectCache};
+pub use checked::CheckedVersion;
 pub use stored::Stored;
 pub use subscription::{ChangedObject, Changes, Subscription};
 pub use watcher::{ChangeStream, Objects, WatchEvent, Watcher};

@@ -9,6 +9,8 @@ use shoal_model::{ObjectKey, Revision};
 use shoal_store::record::PackedRecord;
 use shoal_store::{Record, RecordHandle, VersionReader};
 
+use crate::checked::CheckedVersion;
+
 /// A record as the object that it holds.
 pub trait Stored {
     /// The version as an object, which may turn out to be unreadable.
@@ -20,7 +22,12 @@ pub trait Stored {
 
 impl Stored for Record {
     fn object(&self) -> Object {
-        let object = Object::read(self.key.clone(), self.modified, self.value.clone());
+        let (key, json) = (self.key.clone(), self.value.clone());
+        let object = match CheckedVersion::take(self) {
+            Some(head) => Object::checked(key, self.modified, json, head),
+            None if self.decoded.get() == Some(true) => Object::read_again(key, self.modified, json),
+            None => Object::read(key, self.modified, json),
+        };
         self.decoded.set(object.is_readable());
         if self.key.is(id::PODS) && object.is_readable() {
             self.decoded.set_node_name(object.pod_node().unwrap_or_default());
@@ -29,7 +36,7 @@ impl Stored for Record {
     }
 
     fn is_readable(&self) -> bool {
-        self.decoded.get().unwrap_or_else(|| self.object().is_readable())
+        self.decoded.get().unwrap_or_else(|| CheckedVersion::is_announced(self) || self.object().is_readable())
     }
 }
 
@@ -39,7 +46,7 @@ impl Stored for RecordHandle {
     }
 
     fn is_readable(&self) -> bool {
-        self.known_readable().unwrap_or_else(|| self.object().is_readable())
+        self.known_readable().unwrap_or_else(|| self.record().is_readable())
     }
 }
 

@@ -132,8 +132,12 @@ impl Changes {
         for run in noted.chunk_by(|one, next| one.object.key.resource == next.object.key.resource) {
             // Most subscribers follow nothing of the resource, and one test shows that for a whole run.
             let is_of_run = |selection: Selection| run.first().is_some_and(|one| one.object.key.is(selection.resource));
-            if follows.selections().is_none_or(|mut all| all.any(is_of_run)) {
-                self.objects.extend(run.iter().filter(|change| follows.covers(&change.object)).cloned());
+            match follows.selections().map(|mut all| all.find(|one| is_of_run(*one))) {
+                Some(None) => {}
+                Some(Some(first)) if first != Selection::of(first.resource) => {
+                    self.objects.extend(run.iter().filter(|change| follows.covers(&change.object)).cloned());
+                }
+                _ => self.objects.extend_from_slice(run),
             }
         }
         if self.objects.len() > INBOX_CHANGES {

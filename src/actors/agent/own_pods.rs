@@ -1,8 +1,9 @@
 //! Selects the pods that this node is responsible for.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::core::v1::Pod;
+use memchr::memmem::Finder;
 
 use super::parts::NodeSettings;
 use shoal_kube::object::Object;
@@ -11,7 +12,11 @@ use shoal_model::ObjectKey;
 use shoal_plan::cluster::joining;
 use shoal_plan::pod::{names, static_pod};
 use shoal_store::Record;
+use shoal_store::record::NODE_NAME_FIELD;
 use shoal_view::{Objects, Stored as _};
+
+static BOUND: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new("\"nodeName\":"));
+static MIRROR: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(static_pod::MIRROR));
 
 /// The pods in the local store that are bound to this node.
 #[derive(Clone)]
@@ -24,7 +29,7 @@ pub struct OwnPods {
 impl OwnPods {
     /// Whether `record` is a mirror pod of this node. [`Self::decode`] ignores those.
     pub fn is_mirror(&self, record: &Record) -> bool {
-        if !record.key.is(id::PODS) || memchr::memmem::find(&record.value, static_pod::MIRROR.as_bytes()).is_none() {
+        if !record.key.is(id::PODS) || self.is_known_foreign(record) || MIRROR.find(&record.value).is_none() {
             return false;
         }
         let object = record.object();
@@ -42,9 +47,7 @@ impl OwnPods {
     /// paths is told of and left alone; one that was bound to the machine that had this node's name before is that one's.
     pub fn decode(&self, record: &Record) -> Option<Arc<Object>> {
         // Most pods of a cluster are others', or nobody's yet. The bytes tell; of whose they are, where somebody has read them.
-        let says = |text: &str| memchr::memmem::find(&record.value, text.as_bytes()).is_some();
-        let is_read = record.decoded.get() == Some(true);
-        if !says("\"nodeName\":") || is_read && !says(&format!("\"nodeName\":\"{}\"", self.node.name)) {
+        if self.is_known_foreign(record) || BOUND.find(&record.value).is_none() {
             return None;
         }
         let object = record.object();
@@ -65,5 +68,11 @@ impl OwnPods {
             return None;
         }
         Some(Arc::new(object))
+    }
+
+    /// Whether an earlier reader of the record has found that the pod is not bound to this node.
+    fn is_known_foreign(&self, record: &Record) -> bool {
+        record.decoded.get() == Some(true)
+            && record.decoded.field(NODE_NAME_FIELD, || Err(())).is_ok_and(|node| *node != *self.node.name)
     }
 }

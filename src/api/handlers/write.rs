@@ -70,7 +70,7 @@ impl WriteHandler<'_> {
         let (object, options) = request.object("CreateOptions")?;
         let RequestTarget { resource, namespace, .. } = self.target;
         let target = ResourceRef::object(resource, namespace, "");
-        let written = self.registry.create_from(&request.caller, target, object, request.json(), &options).await?;
+        let written = self.registry.create_from(&request.caller, target, object, request.source(), &options).await?;
         Ok(self.written(written))
     }
 

@@ -84,9 +84,12 @@ impl WriteRequest {
         Ok((value, self.complete(WriteOptions::from_query(options_kind, &self.query)?, duplicates)))
     }
 
-    /// The body, if it is an object in JSON.
-    pub fn json(&self) -> Option<Bytes> {
-        matches!(self.content, Content::Typed(BodyKind::Object(Format::Json))).then(|| self.bytes.clone())
+    /// The body with its format, if it is an object in JSON or protobuf.
+    pub fn source(&self) -> Option<(Bytes, Format)> {
+        match self.content {
+            Content::Typed(BodyKind::Object(format)) if format != Format::Yaml => Some((self.bytes.clone(), format)),
+            _ => None,
+        }
     }
 
     /// Decodes a patch or an apply configuration.

@@ -18,9 +18,9 @@ pub fn read(bytes: &[u8], levels: usize) -> Option<Value> {
 
 /// A position in JSON text.
 #[derive(Clone)]
-pub(crate) struct Reader<'t> {
-    text: &'t str,
-    at: usize,
+pub struct Reader<'t> {
+    pub(super) text: &'t str,
+    pub(super) at: usize,
 }
 
 impl<'t> Reader<'t> {
@@ -203,7 +203,7 @@ impl<'t> Reader<'t> {
     }
 
     #[inline]
-    fn skip_string(&mut self) -> Option<()> {
+    pub(super) fn skip_string(&mut self) -> Option<()> {
         loop {
             self.at += plain_length(self.rest());
             match self.next()? {

@@ -7,8 +7,10 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Unexpected, Vis
 use serde_json::Value;
 
 use super::metadata::{Metadata, MetadataSeed};
+use crate::json::Reader;
 use crate::resource::Resource;
 use crate::schema::{Named, Node, SchemaField, Stored, Trace, Type, stored_under, type_by_id};
+use shoal_model::json_text;
 
 /// The resource of pods, as keys spell it.
 const PODS: &str = "pods";
@@ -28,6 +30,20 @@ pub(super) struct Head {
     status_address: Option<usize>,
 }
 
+/// The result of [`check`], from which an object is built without decoding its text.
+pub struct CheckedHead(pub(super) Head);
+
+impl CheckedHead {
+    /// Checks `object`. `status_tail` is the number of bytes from the key `status` to the end of its encoding.
+    ///
+    /// # Errors
+    /// As [`check`].
+    pub fn of(resource: &str, object: &Value, status_tail: Option<u32>) -> Result<Self, String> {
+        let head = read(resource, object)?;
+        Ok(Self(Head { status_tail: head.status_address.and(status_tail), ..head }))
+    }
+}
+
 /// Whether an object that is about to be stored under a key of `resource` can be decoded by whoever reads it there.
 ///
 /// The walk is as deep as the object: bound that before.
@@ -44,10 +60,37 @@ impl Head {
         let mut deserializer = serde_json::Deserializer::from_slice(bytes);
         let mut head = read(resource, &mut deserializer)?;
         deserializer.end().map_err(|error| error.to_string())?;
-        // A key with escapes is copied, and its address is then outside of the input.
-        let quote = head.status_address.and_then(|address| address.checked_sub(bytes.as_ptr().addr() + 1));
-        head.status_tail = quote.and_then(|quote| u32::try_from(bytes.get(quote..)?.len()).ok());
+        head.locate_status(bytes);
         Ok(head)
+    }
+
+    /// Like [`Self::read`], for bytes that it has accepted. `None` if the text is unusual.
+    pub fn skim(resource: &str, bytes: &[u8]) -> Option<Self> {
+        let is_pod = resource == PODS;
+        let mut metadata: Option<&str> = None;
+        let mut head = Self::default();
+        Reader::new(str::from_utf8(bytes).ok()?).each_field(&mut |reader, name| {
+            match name {
+                "metadata" => metadata = Some(reader.value_text()?),
+                "spec" if is_pod => head.node = text_of_field(reader, "nodeName")?,
+                "status" if is_pod => {
+                    head.status_address = metadata.is_some().then_some(name.as_ptr().addr());
+                    head.phase = text_of_field(reader, "phase")?;
+                }
+                _ => _ = reader.value_text()?,
+            }
+            Some(())
+        })?;
+        head.metadata = json_text::read(metadata?.as_bytes()).ok()?;
+        head.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
+        head.locate_status(bytes);
+        Some(head)
+    }
+
+    fn locate_status(&mut self, bytes: &[u8]) {
+        // A key with escapes is copied, and its address is then outside of the input.
+        let quote = self.status_address.and_then(|address| address.checked_sub(bytes.as_ptr().addr() + 1));
+        self.status_tail = quote.and_then(|quote| u32::try_from(bytes.get(quote..)?.len()).ok());
     }
 
     /// What can be read of the metadata of an object that cannot be decoded: enough to find it, and who owns it.
@@ -55,6 +98,19 @@ impl Head {
         let rescued: Rescued = serde_json::from_slice(bytes).unwrap_or_default();
         Self { metadata: rescued.metadata, ..Self::default() }
     }
+}
+
+/// Advances past an object, and returns its field `wanted`.
+fn text_of_field(reader: &mut Reader<'_>, wanted: &str) -> Option<Option<String>> {
+    let mut found = None;
+    reader.each_field(&mut |reader, name| {
+        if name != wanted {
+            return reader.value_text().map(drop);
+        }
+        found = reader.value(0)?.as_str().map(str::to_owned);
+        Some(())
+    })?;
+    Some(found)
 }
 
 fn read<'de, D: Deserializer<'de>>(resource: &str, from: D) -> Result<Head, String> {

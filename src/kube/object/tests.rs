@@ -43,12 +43,21 @@ fn whatever_passes_for_readable_every_reader_can_decode() {
             assert_eq!(object.is_readable(), check(&row.id.to_string(), &document).is_ok(), "{bytes}");
             if object.is_readable() {
                 readable += 1;
+                assert_same_heads(&object.key.resource, &document, bytes.as_bytes());
                 through_type(row, bytes.as_bytes())
                     .unwrap_or_else(|error| panic!("{} {seed}: {error}: {bytes}", row.kind));
             }
         }
         assert!((1..DRAWN).contains(&readable), "{}: {readable} of {DRAWN}", row.kind);
     }
+}
+
+/// Compares the two shortcuts with the general reader.
+fn assert_same_heads(resource: &str, document: &Value, bytes: &[u8]) {
+    let parts = |head: Head| (head.metadata, head.node, head.phase, head.status_tail);
+    let expected = parts(Head::read(resource, bytes).unwrap());
+    assert_eq!(parts(Head::skim(resource, bytes).unwrap()), expected, "{document}");
+    assert_eq!(parts(CheckedHead::of(resource, document, expected.3).unwrap().0), expected, "{document}");
 }
 
 /// The type's schema as a definition of a custom resource has it, everything within written out.

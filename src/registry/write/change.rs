@@ -33,7 +33,8 @@ type Derive<'a> = &'a (dyn Fn(&Value) -> Result<(Value, Vec<String>), Status> + 
 /// the working set from the CPU caches.
 pub(crate) struct NewObject {
     parsed: Mutex<Option<Value>>,
-    json: Bytes,
+    source: Bytes,
+    format: Format,
 }
 
 impl NewObject {
@@ -42,17 +43,18 @@ impl NewObject {
         let depth = Limits::REQUEST.max_depth;
         write_value(&mut json, &body, depth)
             .map_err(|_| Status::bad_request(format!("exceeded max depth of {depth}")))?;
-        Ok(Self::with_json(body, json.into()))
+        Ok(Self::with_source(body, json.into(), Format::Json))
     }
 
-    /// `json` is the text that `body` was decoded from.
-    pub fn with_json(body: Value, json: Bytes) -> Self {
-        Self { parsed: Mutex::new(Some(body)), json }
+    /// `source` has the bytes that `body` was decoded from.
+    pub fn with_source(body: Value, source: Bytes, format: Format) -> Self {
+        Self { parsed: Mutex::new(Some(body)), source, format }
     }
 
     fn take(&self) -> Result<Value, Status> {
         let parsed = self.parsed.lock().take();
-        parsed.map_or_else(|| decode(&self.json, Format::Json, RETRY_LIMITS).map(|decoded| decoded.value), Ok)
+        let limits = if self.format == Format::Json { RETRY_LIMITS } else { Limits::REQUEST };
+        parsed.map_or_else(|| decode(&self.source, self.format, limits).map(|decoded| decoded.value), Ok)
     }
 }
 

@@ -48,7 +48,7 @@ use shoal_model::{ObjectKey, Revision, Timestamp, Uid};
 use shoal_policy::matching::is_admission_configuration;
 use shoal_store::record::is_undo;
 use shoal_store::{self as store, Expect, Op, OpAction, Record, Store, Txn};
-use shoal_view::Stored as _;
+use shoal_view::{CheckedVersion, Stored as _};
 use shoal_world::{World, pool};
 
 /// A write of one caller to one target.
@@ -97,6 +97,7 @@ struct Sealed {
     /// The prefix of a generated name.
     generate_name: Option<String>,
     encoded: Encoded,
+    checked: Box<CheckedVersion>,
     is_removed: bool,
     guards: Vec<Op>,
     warnings: Vec<String>,
@@ -302,7 +303,7 @@ impl<'a> Pipeline<'a> {
         let uid = self.new_uid();
         self.target.check_namespace(&object)?;
         warnings.extend(strategy::merge_owners(&mut object));
-        default::try_apply(row, &mut object)?;
+        detached.apply_defaults(row, &mut object)?;
         normalize_numbers(row, &mut object);
         // As in Kubernetes, the fields that a binding or an eviction sets have no manager.
         // A restored object keeps the managers that it had.
@@ -458,9 +459,9 @@ impl<'a> Pipeline<'a> {
         };
         let guards = self.admission.guard(&self.pending(operation, &name, old.as_deref()), &object)?;
         let encoded = encode_with(&target.key().resource, &object, &detached);
-        let encoded = encoded.map_err(|error| unencodable(&target, &error))?;
+        let (encoded, checked) = encoded.map_err(|error| unencodable(&target, &error))?;
         let generate_name = is_name_generated.then(|| text(&object, "/metadata/generateName").to_owned());
-        Ok(Sealed { name, generate_name, encoded, is_removed, guards, warnings })
+        Ok(Sealed { name, generate_name, encoded, checked, is_removed, guards, warnings })
     }
 
     /// Commits a write that replaces `version`, or creates the object if there is none.
@@ -471,11 +472,11 @@ impl<'a> Pipeline<'a> {
         logged: Option<Box<ObjectChange>>,
         dry_run: bool,
     ) -> Result<Written, Failure> {
-        let Sealed { name, generate_name, encoded, is_removed, guards, warnings } = sealed;
+        let Sealed { name, generate_name, encoded, checked, is_removed, guards, warnings } = sealed;
         let target = ResourceRef { name: &name, ..self.target };
         let key = target.key();
-        let action = if is_removed { OpAction::Delete } else { encoded.clone().into_action() };
-        let revision = match self.commit_object(&key, version, action, guards, dry_run).await {
+        let next = (!is_removed).then_some(checked);
+        let revision = match self.commit_object(&key, version, next, guards, dry_run).await {
             Ok(revision) => revision,
             Err(error) if version.is_some() => return Err(self.commit_failure(&key, &error)),
             Err(error) => return Err(self.create_failure(&target, generate_name.as_deref(), &error)),
@@ -531,7 +532,7 @@ impl<'a> Pipeline<'a> {
         let about = target.about(&object);
         let context = self.history_context(target.name, options.dry_run);
         let entry = context.and_then(|context| context.entry_of_deletion(record, &object));
-        let (action, mut guards, marked) =
+        let (next, mut guards, marked) =
             match strategy::deletion(target.resource, &object, options.grace_seconds, options.propagation) {
                 Deletion::Pending => {
                     let value = self.deletion_response(record, record.value.clone()).await?;
@@ -540,17 +541,17 @@ impl<'a> Pipeline<'a> {
                 }
                 Deletion::Now => {
                     let pending = self.pending(Operation::Delete, target.name, Some(&object));
-                    (OpAction::Delete, self.admission.guard(&pending, &Value::Null)?, None)
+                    (None, self.admission.guard(&pending, &Value::Null)?, None)
                 }
                 Deletion::Mark(mark) => {
                     strategy::mark(target.resource, &mut object, &mark, now);
                     let encoded = encode_with(&record.key.resource, &object, &detached);
-                    let encoded = encoded.map_err(|error| unencodable(target, &error))?;
-                    (encoded.clone().into_action(), Vec::new(), Some(encoded))
+                    let (encoded, checked) = encoded.map_err(|error| unencodable(target, &error))?;
+                    (Some(checked), Vec::new(), Some(encoded))
                 }
             };
         guards.extend(entry);
-        let committed = self.commit_object(&record.key, Some(record.modified), action, guards, options.dry_run).await;
+        let committed = self.commit_object(&record.key, Some(record.modified), next, guards, options.dry_run).await;
         let revision = committed.map_err(|error| self.commit_failure(&record.key, &error))?;
         self.log_deletion(&object, revision, options);
         let value = match &marked {
@@ -615,12 +616,13 @@ impl<'a> Pipeline<'a> {
         Ok(self.conversions.present(self.target.resource, &stored).await.unwrap_or(value))
     }
 
-    /// Commits `action` if the object is still at `version`, or still absent. A dry run returns that version, or zero.
+    /// Stores `next`, or else removes the object, if it is still at `version` or still absent.
+    /// A dry run returns that version, or zero.
     async fn commit_object(
         &self,
         key: &ObjectKey,
         version: Option<Revision>,
-        action: OpAction,
+        next: Option<Box<CheckedVersion>>,
         guards: Vec<Op>,
         dry_run: bool,
     ) -> Result<Revision, store::Error> {
@@ -629,15 +631,22 @@ impl<'a> Pipeline<'a> {
             let conflict = |actual| Err(store::Error::Conflict { key: key.clone(), actual: Some(actual) });
             return version.map_or_else(|| taken().map_or(Ok(Revision(0)), conflict), Ok);
         }
+        let put = next.as_ref().map(|next| OpAction::Put { value: next.json.clone(), splice: next.splice });
+        let action = put.unwrap_or(OpAction::Delete);
+        // The cache reads every change except those of Events, which have a store of their own.
+        if let Some(next) = next.filter(|_| !key.is(id::EVENTS)) {
+            next.announce(key);
+        }
         let write = Op { key: key.clone(), expect: version.map_or(Expect::Absent, Expect::Revision), action };
         let ops: Vec<Op> = std::iter::once(write).chain(guards).collect();
         let without_history =
             ops.split_last().filter(|(last, _)| is_undo(&last.key.resource)).map(|(_, rest)| rest.to_vec());
-        match (self.commit(ops).await, without_history) {
+        let committed = match (self.commit(ops).await, without_history) {
             // Nothing was written. History must not prevent a write, least of all a deletion that frees a full disk.
             (Err(store::Error::DiskFull | store::Error::Invalid), Some(ops)) => self.commit(ops).await,
             (committed, _) => committed,
-        }
+        };
+        committed.inspect_err(|_| CheckedVersion::withdraw(key))
     }
 
     /// Commits `ops` in one transaction, under the caller's fence.
