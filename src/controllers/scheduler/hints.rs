@@ -102,7 +102,9 @@ impl<'c> Changes<'c> {
                 self.roomier.extend(may_be_resized(pod.meta.generation).then(|| node.to_owned()));
                 self.relevant.push(pod);
             }
-            None if left => self.roomier.extend(PodSummary::read(pod).ok().and_then(|summary| summary.nominated)),
+            None if left && pod.mentions("nominatedNodeName") => {
+                self.roomier.extend(PodSummary::read(pod).ok().and_then(|summary| summary.nominated));
+            }
             None => {}
         }
     }
