@@ -14,6 +14,7 @@ pub mod guard;
 mod guarded;
 pub mod host;
 pub mod leader_lease;
+mod pacing;
 pub mod report;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ use self::execution::CommandResult;
 pub use self::execution::Execution;
 use self::guard::ControllerGuard;
 use self::guarded::Guarded;
+use self::pacing::WakeupPacing;
 use self::report::ActorReport;
 use super::executor::Executor;
 use super::supervisor::Child;
@@ -121,6 +123,7 @@ pub struct State {
     inbox: Arc<Subscription>,
     queue: Queue,
     pace: KeyRateLimiter,
+    wakeups: WakeupPacing,
     fights: Fights,
     bindings: Bindings,
     /// What the clock showed at the last message.
@@ -196,8 +199,8 @@ impl Control {
         }
     }
 
-    fn count(&self, family: &Family<Vec<(String, String)>, Counter>) {
-        family.get_or_create(&vec![("controller".to_owned(), self.controller.name().to_owned())]).inc();
+    fn count(&self, family: &Family<Vec<(String, String)>, Counter>, times: usize) {
+        family.get_or_create(&vec![("controller".to_owned(), self.controller.name().to_owned())]).inc_by(times as u64);
     }
 }
 
@@ -217,6 +220,7 @@ impl Actor for ControlActor {
             inbox,
             queue: Queue::default(),
             pace: KeyRateLimiter::default(),
+            wakeups: WakeupPacing::default(),
             fights: Fights::default(),
             bindings: Bindings::default(),
             last_now: Timestamp::default(),
@@ -237,6 +241,10 @@ impl Actor for ControlActor {
         message: Message,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
+        // The end of a running plan must not wait behind this message.
+        if matches!(message, Message::Changed) && state.queue.held() == 0 {
+            state.wakeups.wait().await;
+        }
         state.follow_clock();
         match message {
             Message::Changed => {}
@@ -325,6 +333,7 @@ impl State {
         if due.is_empty() {
             return;
         }
+        self.wakeups.reset();
         let planning = self.planning;
         let (plans, planning) = planning.run(|| self.plan(&due));
         self.planning = planning;
@@ -332,6 +341,7 @@ impl State {
             due.into_iter().for_each(|due| self.queue.mark(due.key, due.cause, now));
             return;
         };
+        self.control.count(&self.control.metrics.reconciles, due.len());
         for (due, plan) in due.into_iter().zip(plans) {
             if let Some((due, plan)) = self.accept(due, plan) {
                 self.begin(due, plan, myself.clone());
@@ -431,7 +441,6 @@ impl State {
 
     /// Notes when to look again. A key with an unreadable object stops here, until something about it changes.
     fn accept(&mut self, due: Due, plan: Result<Plan, DecodeError>) -> Option<(Due, Plan)> {
-        self.control.count(&self.control.metrics.reconciles);
         match plan {
             Ok(plan) => {
                 if let Some(delay) = plan.again_after {
@@ -450,7 +459,7 @@ impl State {
             }
             Err(error) => {
                 self.pace.forget(&due.key);
-                self.control.count(&self.control.metrics.undecodable);
+                self.control.count(&self.control.metrics.undecodable, 1);
                 tracing::error!(controller = %self.control.identity, key = %due.key, %error, "stopped reconciling an object that cannot be decoded");
                 None
             }
@@ -493,7 +502,7 @@ impl State {
             CommandResult::Refused(status) => {
                 // A server's error may leave open whether the write was made.
                 self.behind |= status.code >= 500;
-                self.control.count(&self.control.metrics.refusals);
+                self.control.count(&self.control.metrics.refusals, 1);
                 let key = carried.due.key.clone();
                 let wait = self.queue.failed(carried.due.key, carried.due.cause, now);
                 tracing::warn!(
