@@ -27,6 +27,7 @@ pub use head::{CheckedHead, check};
 use mentions::Mentions;
 pub use metadata::Metadata;
 use views::ViewSlot;
+pub use views::free_unused_views;
 
 /// Longest reason that is kept of an unreadable object, in characters.
 const MAX_REASON: usize = 300;

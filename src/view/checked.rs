@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use shoal_kube::object::CheckedHead;
+use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_store::Record;
 
@@ -46,17 +47,15 @@ impl CheckedVersion {
 
     /// Whether `record` has passed the check.
     pub(crate) fn is_announced(record: &Record) -> bool {
-        TABLE.lock().has(record)
+        TABLE.lock().confirm(record)
     }
 
     /// Removes and returns the result for `record`.
     pub(crate) fn take(record: &Record) -> Option<CheckedHead> {
         let mut table = TABLE.lock();
-        if !table.has(record) {
+        if !table.confirm(record) {
             return None;
         }
-        // A concurrent reader finds either the entry or this fact.
-        record.decoded.set(true);
         table.remove(&record.key).map(|version| version.head)
     }
 
@@ -74,8 +73,15 @@ impl CheckedVersion {
 impl Table {
     const EMPTY: Self = Self { versions: BTreeMap::new(), bytes: 0 };
 
-    fn has(&self, record: &Record) -> bool {
-        self.versions.get(&record.key).is_some_and(|version| version.is_text(&record.value))
+    /// Whether `record` has an entry. If so, its facts are set, so that a concurrent reader finds either them or the entry.
+    fn confirm(&self, record: &Record) -> bool {
+        let version = self.versions.get(&record.key).filter(|version| version.is_text(&record.value));
+        let Some(version) = version else { return false };
+        if record.key.is(id::PODS) {
+            record.decoded.set_node_name(version.head.node_name());
+        }
+        record.decoded.set(true);
+        true
     }
 
     fn insert(&mut self, key: &ObjectKey, version: Box<CheckedVersion>) {
@@ -98,7 +104,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use shoal_kube::resource::id;
     use shoal_model::Revision;
 
     fn key(name: &str) -> ObjectKey {
@@ -117,7 +122,7 @@ mod tests {
         for (name, json, expected) in
             [("a", "<17>", true), ("b", "<17>", false), ("a", "<1\"7>", false), ("a", "<17]", false), ("a", "<", false)]
         {
-            assert_eq!(table.has(&Record::copied(key(name), Revision(17), json.into())), expected, "{name} {json}");
+            assert_eq!(table.confirm(&Record::copied(key(name), Revision(17), json.into())), expected, "{name} {json}");
         }
     }
 

@@ -50,6 +50,10 @@ impl OwnPods {
         if self.is_known_foreign(record) || BOUND.find(&record.value).is_none() {
             return None;
         }
+        // The check of a version also records its node.
+        if record.is_readable() && self.is_known_foreign(record) {
+            return None;
+        }
         let object = record.object();
         if !object.is_readable() {
             return Some(Arc::new(object));

@@ -42,6 +42,11 @@ impl CheckedHead {
         let head = read(resource, object)?;
         Ok(Self(Head { status_tail: head.status_address.and(status_tail), ..head }))
     }
+
+    /// A pod's `spec.nodeName`, or an empty text.
+    pub fn node_name(&self) -> &str {
+        self.0.node.as_deref().unwrap_or_default()
+    }
 }
 
 /// Whether an object that is about to be stored under a key of `resource` can be decoded by whoever reads it there.
