@@ -11,6 +11,7 @@ has seen every pod bound. The allocations are then verified.
 kube-scheduler has its default profile, which samples the nodes. Its client may send 5,000 requests
 a second instead of 50, as in Kubernetes' own benchmark. Kubernetes runs no controller manager,
 while Shoal runs all its controllers. Ratios are taken within each round; the table shows medians.
+The exit code is 1 if Shoal misses its target, ten times the rate of kube-scheduler.
 """
 
 import asyncio
@@ -33,6 +34,7 @@ NODES = "/api/v1/nodes"
 API = "/apis/resource.k8s.io/v1"
 CLAIMS = f"{API}/namespaces/default/resourceclaims"
 TIMEOUT_SECONDS = 900
+TARGET = 10
 
 Object = dict[str, Any]
 
@@ -176,7 +178,7 @@ async def claims_per_second(server: Node, scheduler: Node, nodes: int, claims: i
         return rate
 
 
-async def compare(binaries: list[str], nodes: int = 500, claims: int = 1000, rounds: int = 5) -> None:
+async def compare(binaries: list[str], nodes: int = 500, claims: int = 1000, rounds: int = 5) -> bool:
     shoal, apiserver, scheduler, etcd = binaries
     pairs = []
     for _ in range(rounds):
@@ -185,11 +187,11 @@ async def compare(binaries: list[str], nodes: int = 500, claims: int = 1000, rou
         async with running(shoal) as server:
             pairs.append((theirs, await claims_per_second(server, server, nodes, claims)))
     print(f"{'Claims allocated and bound per second':<44} {'peer':>10} {'Shoal':>10} {'ratio':>8}  range")
-    show(f"{claims} claims, {nodes} nodes", pairs)
+    return show(f"{claims} claims, {nodes} nodes", pairs) >= TARGET
 
 
 if __name__ == "__main__":
     if len(sys.argv) not in (5, 8):
         sys.exit(__doc__)
     subprocess.run([sys.argv[3], "--version"], check=True)
-    asyncio.run(compare(sys.argv[1:5], *map(int, sys.argv[5:])))
+    sys.exit(not asyncio.run(compare(sys.argv[1:5], *map(int, sys.argv[5:]))))

@@ -1,19 +1,19 @@
 #!/usr/bin/env python3
 """Measure the CPU time of a create with webhooks, CEL rules and audit.
 
-    benches/extension.py peer SHOAL KUBE_APISERVER ETCD GATEWAY_API_DIRECTORY
-    benches/extension.py unconfigured OLD_SHOAL NEW_SHOAL
+    benches/extension.py SHOAL KUBE_APISERVER ETCD GATEWAY_API_DIRECTORY
 
-`peer` compares with kube-apiserver. Its figure leaves out etcd, while that of Shoal includes the
-store, the controllers and the default audit log. The directory is that of the Go module
-sigs.k8s.io/gateway-api. `unconfigured` compares two binaries without audit, and the new one with
-and without its default audit policy. Ratios are taken within each round; the table shows medians.
+The figure of kube-apiserver leaves out etcd, while that of Shoal includes the store, the controllers
+and the default audit log. The directory is that of the Go module sigs.k8s.io/gateway-api. Shoal is
+then measured with and without its default audit policy. Ratios are taken within each round; the
+tables show medians. BENCH_ROUNDS (5) changes their number. The exit code is 1 if a target is missed.
 """
 
 import asyncio
 import base64
 import contextlib
 import json
+import os
 import re
 import ssl
 import statistics
@@ -36,6 +36,10 @@ from request_path import (
 
 ROUTES = "/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes"
 WEBHOOKS = "/apis/admissionregistration.k8s.io/v1"
+ROUNDS = int(os.environ.get("BENCH_ROUNDS", "5"))
+# The highest ratios of CPU time: to kube-apiserver, and to Shoal without audit.
+PEER_TARGET = 0.2
+AUDIT_TARGET = 1.05
 NO_AUDIT = {"SHOAL_AUDIT_LOG_PATH": ""}
 PATCH = compact([{"op": "add", "path": "/metadata/labels/injected", "value": "true"}])
 
@@ -184,43 +188,39 @@ async def with_rules(node: Node, gateway_api: Path) -> float:
     return await cpu_per_create(node, ROUTES, route(), 1600)
 
 
-def show(name: str, pairs: list[tuple[float, float]]) -> None:
+def show(name: str, pairs: list[tuple[float, float]]) -> float:
+    """Prints a row, and returns its median ratio."""
     base, measured = (statistics.median(pair[side] for pair in pairs) for side in (0, 1))
     ratios = [pair[1] / pair[0] for pair in pairs]
     ratio = f"{statistics.median(ratios):>8.2f}  {min(ratios):.2f} to {max(ratios):.2f}"
     print(f"{name:<44} {base:>10.1f} {measured:>10.1f} {ratio}", flush=True)
+    return statistics.median(ratios)
 
 
-async def peer(shoal: str, apiserver: str, etcd: str, gateway_api: str) -> None:
+async def peer(shoal: str, apiserver: str, etcd: str, gateway_api: str) -> bool:
     webhooks, rules = [], []
-    for _ in range(7):
+    for _ in range(ROUNDS):
         async with kube_apiserver(apiserver, etcd) as node:
             theirs = await with_webhooks(node), await with_rules(node, Path(gateway_api))
         async with running(shoal) as node:
             webhooks.append((theirs[0], await with_webhooks(node)))
             rules.append((theirs[1], await with_rules(node, Path(gateway_api))))
     print(f"{'CPU per create, us':<44} {'peer':>10} {'Shoal':>10} {'ratio':>8}  range")
-    show("pod, two webhooks", webhooks)
-    show("HTTPRoute", rules)
+    return max(show("pod, two webhooks", webhooks), show("HTTPRoute", rules)) <= PEER_TARGET
 
 
-async def unconfigured(old: str, new: str) -> None:
-    async def measure(binary: str, settings: dict[str, str]) -> float:
-        async with running(binary, settings) as node:
+async def audit(shoal: str) -> bool:
+    async def measure(settings: dict[str, str]) -> float:
+        async with running(shoal, settings) as node:
             await node.settled_cpu()
             return await cpu_per_create(node, PODS, pod(), 4800)
 
-    rounds = [(await measure(old, {}), await measure(new, NO_AUDIT), await measure(new, {})) for _ in range(11)]
-    print(f"{'CPU per create, us':<44} {'before':>10} {'after':>10} {'ratio':>8}  range")
-    show("old binary, new binary without audit", [(one[0], one[1]) for one in rounds])
-    show("without audit, default audit", [(one[1], one[2]) for one in rounds])
+    rounds = [(await measure(NO_AUDIT), await measure({})) for _ in range(ROUNDS)]
+    print(f"{'CPU per create, us':<44} {'no audit':>10} {'default':>10} {'ratio':>8}  range")
+    return show("pod", rounds) <= AUDIT_TARGET
 
 
 if __name__ == "__main__":
-    match sys.argv[1:]:
-        case ["peer", shoal_binary, apiserver_binary, etcd_binary, module]:
-            asyncio.run(peer(shoal_binary, apiserver_binary, etcd_binary, module))
-        case ["unconfigured", old_binary, new_binary]:
-            asyncio.run(unconfigured(old_binary, new_binary))
-        case _:
-            sys.exit(__doc__)
+    if len(sys.argv) != 5:
+        sys.exit(__doc__)
+    sys.exit(not all([asyncio.run(peer(*sys.argv[1:])), asyncio.run(audit(sys.argv[1]))]))
