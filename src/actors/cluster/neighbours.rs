@@ -32,6 +32,8 @@ const COMPARE_EACH: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(2);
 /// While news keep coming the pause doubles, up to so many times as long.
 const PAUSE_GROWS_TO: u32 = 8;
+/// It is reset after this many first pauses without a change. That exceeds the interval of a replica's batches of nodes.
+const CALM_PAUSES: u32 = 3;
 
 /// The state of the unencrypted routes, which this task shares with the task `encryption`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,7 +134,7 @@ impl Neighbours {
                 _ = plain.changed() => {}
                 () = sleep_until(compare_at) => {}
             }
-            if calm_since.elapsed() > PAUSE * u32::try_from(known.nodes.count().min(1000)).unwrap_or(0) {
+            if calm_since.elapsed() > PAUSE * CALM_PAUSES * u32::try_from(known.nodes.count().min(1000)).unwrap_or(0) {
                 stretch = 0;
             }
         }

@@ -211,7 +211,12 @@ pub enum RouteChange {
 /// Sorts out whom to believe. Where two overlap, the one that `found` leads to already stays, else the first by name: so a
 /// newcomer takes nothing from anybody. The same peer told twice counts once.
 pub fn admit(ground: &OverlaySettings, found: &RouteTable, peers: &[PeerRoute]) -> (Vec<Admitted>, Vec<RefusedRoute>) {
-    let held = found.held();
+    let mut sorted: Vec<Cidr> = peers.iter().map(|peer| peer.pod_cidr).collect();
+    sorted.sort_unstable();
+    // A wide range directly precedes a range that it covers.
+    let is_contested = peers.len() > MAX_PEERS || sorted.iter().zip(sorted.iter().skip(1)).any(|(a, b)| a.overlaps(*b));
+    // Every node does this after every join. Unless peers compete, it needs no index of the ranges.
+    let held = if is_contested { found.held() } else { BTreeSet::new() };
     let newcomer = |peer: &PeerRoute| !held.contains(&(peer.pod_cidr, peer.address));
     let mut told: Vec<_> = peers.iter().map(|peer| (newcomer(peer), peer)).collect();
     told.sort();
@@ -226,7 +231,9 @@ pub fn admit(ground: &OverlaySettings, found: &RouteTable, peers: &[PeerRoute]) 
         });
         match alone {
             Ok(sound) => {
-                ranges.insert(peer.pod_cidr, &peer.node);
+                if is_contested {
+                    ranges.insert(peer.pod_cidr, &peer.node);
+                }
                 admitted.push(sound);
             }
             Err(reason) => refused.push(RefusedRoute { peer: peer.clone(), reason }),
@@ -385,11 +392,23 @@ fn missing<K: Ord + Copy, V: PartialEq + Copy>(
     found: &BTreeMap<K, V>,
     wanted: &BTreeMap<K, V>,
 ) -> impl Iterator<Item = (K, V)> {
-    wanted.iter().filter(|(key, value)| found.get(*key) != Some(*value)).map(|(key, value)| (*key, *value))
+    left_join(wanted, found).filter(|(_, value, other)| *other != Some(*value)).map(|(key, value, _)| (key, value))
 }
 
 fn unwanted<K: Ord + Copy, V: Copy>(found: &BTreeMap<K, V>, wanted: &BTreeMap<K, V>) -> impl Iterator<Item = (K, V)> {
-    found.iter().filter(|(key, _)| !wanted.contains_key(*key)).map(|(key, value)| (*key, *value))
+    left_join(found, wanted).filter(|(_, _, other)| other.is_none()).map(|(key, value, _)| (key, value))
+}
+
+/// Each entry of `left` with the value of its key in `right`, in one pass over both.
+fn left_join<K: Ord + Copy, V: Copy>(
+    left: &BTreeMap<K, V>,
+    right: &BTreeMap<K, V>,
+) -> impl Iterator<Item = (K, V, Option<V>)> {
+    let mut right = right.iter().peekable();
+    left.iter().map(move |(key, value)| {
+        while right.next_if(|(other, _)| *other < key).is_some() {}
+        (*key, *value, right.next_if(|(other, _)| *other == key).map(|(_, value)| *value))
+    })
 }
 
 #[cfg(test)]

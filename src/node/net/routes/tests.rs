@@ -122,6 +122,20 @@ fn a_newcomer_takes_no_route_from_the_one_that_has_it() {
 }
 
 #[test]
+fn admission_of_disjoint_ranges_equals_that_of_contested_ranges() {
+    let mut told = vec![
+        peer("c", "10.0.0.2", "10.244.1.0/24"),
+        peer("b", "127.0.0.1", "10.244.3.0/24"),
+        peer("a", "10.0.0.4", "10.244.2.0/24"),
+    ];
+    let found = table(&[(told[2].clone(), LINK)]);
+    let disjoint = admit(&ground(), &found, &told);
+    assert_eq!((disjoint.0.len(), disjoint.1.len()), (2, 1));
+    told.push(told[0].clone());
+    assert_eq!(admit(&ground(), &found, &told), disjoint);
+}
+
+#[test]
 fn there_is_a_bound_on_peers() {
     let ground = OverlaySettings { cluster: cidr("10.0.0.0/8"), ..ground() };
     let told: Vec<_> = (0..u32::try_from(MAX_PEERS).unwrap() + 5)
