@@ -84,9 +84,9 @@ impl Contacts {
         contacts.iter().filter(|(_, contact)| contact.marked_dead).map(|(node, _)| node.clone()).collect_tree()
     }
 
-    /// Forgets all but these nodes: whoever is no member need not be remembered.
-    pub fn retain(&self, members: &BTreeSet<String>) {
-        self.0.lock().retain(|node, contact| contact.marked_dead || members.contains(node));
+    /// Forgets the nodes that are not members. `is_member` runs under the lock of the contacts.
+    pub fn retain(&self, is_member: &dyn Fn(&str) -> bool) {
+        self.0.lock().retain(|node, contact| contact.marked_dead || is_member(node));
     }
 
     /// `node` is answered again: that it is dead has been written.

@@ -70,6 +70,8 @@ pub struct AuthorityService {
     holds_key: Arc<AtomicBool>,
     retirement: Mutex<RetirementTimer>,
     turn: tokio::sync::Mutex<()>,
+    /// Whether the last join failed or was cancelled during its write, which may still be committed.
+    is_join_unfinished: AtomicBool,
     waiting: tokio::sync::Semaphore,
 }
 
@@ -135,6 +137,7 @@ impl AuthorityService {
             holds_key,
             retirement: Mutex::default(),
             turn: tokio::sync::Mutex::new(()),
+            is_join_unfinished: AtomicBool::new(false),
             waiting: tokio::sync::Semaphore::new(MAX_WAITING),
         })
     }
@@ -195,7 +198,13 @@ impl AuthorityService {
 
     /// Waits until the cache shows everything that was acknowledged.
     async fn see_everything(&self) -> Result<(), Status> {
-        let revision = self.cluster_config.refresh().await?;
+        self.cluster_config.refresh().await?;
+        self.see_applied().await
+    }
+
+    /// Waits until the cache shows everything that this replica has applied.
+    async fn see_applied(&self) -> Result<(), Status> {
+        let revision = self.store.revision();
         let shown = tokio::time::timeout(CACHE_PATIENCE, self.cache.reached(revision)).await;
         shown.map_err(|_| Status::internal("this node's object cache is not up to date"))
     }

@@ -1,6 +1,5 @@
 //! The leader's part of liveness: which nodes are overdue, and the writes that declare them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::member::{Life, View};
-use shoal_model::{CollectTree as _, NodeId};
+use shoal_model::NodeId;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::liveness::{self, Declaration, GossipState};
 use shoal_store::Fence;
@@ -63,11 +62,13 @@ impl Liveness {
     pub(super) fn overdue_nodes(&self, view: &View, memory: &Memory) -> Vec<Arc<Object>> {
         let Some(leadership) = memory.leadership else { return Vec::new() };
         let (snapshot, now) = (self.cache.snapshot(), self.world.clock.now());
-        let mut known: BTreeSet<String> = self.store.members().into_iter().map(|member| member.node).collect_tree();
-        known.extend(snapshot.list(id::NODES, None).map(|node| node.key.name.to_string()));
-        // A worker may ask before its Node is in the cache.
-        known.extend(view.reachable().map(|member| member.node.to_string()));
-        self.store.contacts().retain(&known);
+        let replicas = self.store.members();
+        self.store.contacts().retain(&|name| {
+            // A worker may ask before its Node is in the cache.
+            snapshot.nodes().get(name).is_some()
+                || replicas.iter().any(|replica| replica.node == name)
+                || view.reaches(&NodeId(name.into()))
+        });
         let is_overdue = |node: &&Arc<Object>| {
             let seen = self.gossip_state(&node.key.name, view, memory, leadership.since);
             liveness::is_overdue(node, seen, self.silence_limit(), now)
@@ -136,19 +137,22 @@ impl Liveness {
     }
 
     /// A node that contacted the leader or responded to its probe is not silent, even if gossip suspects it.
-    fn gossip_state(&self, name: &str, view: &View, memory: &Memory, leads_since: Instant) -> GossipState {
-        let contacts = [self.store.contacts().asked(name), memory.probes.process_responded_at(name)];
-        let since_contact = contacts.into_iter().flatten().fold(leads_since, Instant::max).elapsed();
-        let life = || view.members.get(&NodeId(name.into())).map(|member| member.life);
+    fn gossip_state(&self, name: &Arc<str>, view: &View, memory: &Memory, leads_since: Instant) -> GossipState {
+        let life = || view.members.get(&NodeId(Arc::clone(name))).map(|member| member.life);
+        let name: &str = name;
+        let since_contact = || {
+            let contacts = [self.store.contacts().asked(name), memory.probes.process_responded_at(name)];
+            contacts.into_iter().flatten().fold(leads_since, Instant::max).elapsed()
+        };
         match memory.silence.silent_since(name) {
             _ if memory.marked_dead.contains(name) => GossipState::MarkedDead,
             Some(since) => {
                 // Gossip had probed a node in vain for `doubted_after` before it suspected the node.
                 let before = if life() == Some(Life::Dead) { self.doubted_after } else { Duration::ZERO };
-                GossipState::Silent((memory.began.elapsed().saturating_sub(since) + before).min(since_contact))
+                GossipState::Silent((memory.began.elapsed().saturating_sub(since) + before).min(since_contact()))
             }
             None if *view.me.0 == *name || life().is_some() => GossipState::Alive,
-            None => GossipState::Unknown(since_contact),
+            None => GossipState::Unknown(since_contact()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! One join: who asks, with which token, under which name; then a number in the log, addresses for pods, a certificate.
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{AuthorityService, rotation};
@@ -44,10 +45,8 @@ impl AuthorityService {
         if request.worker && level < level::WORKERS {
             return Err(JoinRefusal::Busy);
         }
-        // One at a time: two must not get the same addresses.
-        let _turn = self.turn.lock().await;
-        self.see_everything().await.map_err(|_| JoinRefusal::NoQuorum)?;
         let key = requested_key(&request.node_csr_pem).map_err(|error| JoinRefusal::Malformed(error.to_string()))?;
+        let _turn = self.wait_for_turn().await.map_err(|_| JoinRefusal::NoQuorum)?;
         let now = self.world.clock.now();
         if request.returns {
             return self.take_back(&request, key, now);
@@ -76,12 +75,26 @@ impl AuthorityService {
             notes.extend(initial);
             self.register(&request.name, known.as_ref(), &pod_cidr, replica, &notes).await
         };
+        self.is_join_unfinished.store(true, Ordering::Relaxed);
         let raft_id = registered.await.map_err(|status: Status| {
             tracing::error!(error = status.message, node = %request.name, "failed to register a node");
             JoinRefusal::NoQuorum
         })?;
+        self.is_join_unfinished.store(false, Ordering::Relaxed);
         tracing::info!(node = %request.name, replica = raft_id, pod_cidr, "a node joined the cluster");
         Ok(self.admission(&request.name, node_chain_pem, raft_id, pod_cidr))
+    }
+
+    /// Joins run one at a time, because two must not get the same addresses. The waiting joins share the read barrier:
+    /// the write of each finished join is already applied on this replica.
+    async fn wait_for_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Status> {
+        self.cluster_config.refresh().await?;
+        let turn = self.turn.lock().await;
+        if self.is_join_unfinished.load(Ordering::Relaxed) || !self.is_open() {
+            self.cluster_config.refresh().await?;
+        }
+        self.see_applied().await?;
+        Ok(turn)
     }
 
     /// What the node would say of its certificate with its first write.
