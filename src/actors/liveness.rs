@@ -32,6 +32,7 @@ use shoal_registry::Registry;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
 use shoal_world::World;
+use shoal_world::tick;
 
 /// What the log says of each declaration.
 pub const DECLARING: &str = "declaring a node dead";
@@ -135,7 +136,7 @@ impl Liveness {
                 biased;
                 changed = self.view.changed() => changed.map_err(|_| "the mesh has stopped")?,
                 report = memory.probes.next() => memory.record(report?),
-                () = sleep(wait) => {}
+                () = tick::sleep(wait) => {}
             }
             while let Some(report) = memory.probes.try_next() {
                 memory.record(report?);

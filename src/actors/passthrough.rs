@@ -43,6 +43,7 @@ use shoal_store::Store;
 use shoal_store::raft::{Replica, ReplicaRole};
 use shoal_view::ObjectCache;
 use shoal_world::World;
+use shoal_world::tick;
 
 /// How long one node may take until a connection to it stands.
 const ATTEMPT: Duration = Duration::from_millis(1500);
@@ -111,11 +112,14 @@ impl PassThrough {
 
     async fn follow(&self, cache: &ObjectCache) -> Result<(), ActorProcessingErr> {
         let mut view = self.mesh.view();
-        let every = if self.store.is_worker() { WORKER_LOOKS_EVERY } else { LOOK_EVERY };
+        let mut is_alone = false;
         loop {
-            if let Ok(Err(_)) = timeout(every, view.changed()).await {
+            let every = if is_alone || self.store.is_worker() { WORKER_LOOKS_EVERY } else { LOOK_EVERY };
+            if let Ok(Err(_)) = tick::wait_for(every, view.changed()).await {
                 return Err("the mesh has stopped".into());
             }
+            // A single voter proxies nothing, and a joining node changes the view.
+            is_alone = self.votes() && self.store.members().len() == 1 && view.borrow().members.len() == 1;
             if !self.votes() {
                 self.voting.end();
             }

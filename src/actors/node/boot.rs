@@ -278,16 +278,19 @@ pub fn url(settings: &NodeSettings) -> String {
 
 fn store_options(settings: &NodeSettings, remembered: &Remembered) -> StoreOptions {
     let (keep, max_bytes) = (settings.store.events_keep, settings.store.events_max_bytes);
+    let defaults = StoreOptions::new(settings.data.join("store"), settings.name.clone());
+    let memory_bytes = shoal_runtime::machine::process_memory_bytes();
     StoreOptions {
         sides: vec![Retention { keep, max_bytes, ..Retention::EVENTS }],
         snapshot_bytes: settings.store.snapshot_bytes,
         cache_bytes: settings.store.cache,
+        history_bytes: shoal_runtime::machine::scale_to_memory(defaults.history_bytes, memory_bytes),
         history_age: settings.store.history,
         raft_id: remembered.raft_id,
         role: if remembered.founder { Role::Found } else { Role::Join },
         known: remembered.store,
         key_file: Some(settings.data.join(&settings.store.key_file)),
-        ..StoreOptions::new(settings.data.join("store"), settings.name.clone())
+        ..defaults
     }
 }
 
