@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Count the instructions and allocations of API requests, and compare them with recorded budgets.
 
-    benches/instructions.py BINARY [--record] [--keep DIRECTORY]
+    benches/instructions.py BINARY [--record] [--keep DIRECTORY] [--only plain|typical]
 
 One node with the hollow runtime runs on loopback under callgrind. The counts cover all threads of
 the node process in user space: TLS, HTTP, the write pipeline, the store and the controllers that
@@ -10,6 +10,11 @@ react. Unlike CPU time, they hardly depend on the machine's load; periodic tasks
 BINARY is a release build. Allocations are counted only if it has symbols. The exit status is 1 if a
 count exceeds its budget in instructions.json. --record rewrites the budgets. --keep saves one
 profile per request for callgrind_annotate.
+
+The plain requests use the pod of the comparison with Kubernetes. The typical ones use a bound pod
+with a sidecar, probes and volumes, as client-go encodes it, and a kubelet's status patch.
+
+Valgrind must support openat2. Debian 12's 3.19 does not; conda-forge's 3.27 does.
 """
 
 import argparse
@@ -39,6 +44,8 @@ GETS = 1920
 LISTS = 16
 VARIABLES = 10
 START_SECONDS = 120
+# A Node without an agent.
+OTHER_NODE = "other"
 # The entry points of mimalloc that Rust's global allocator calls.
 ALLOCATORS = re.compile(r"mi_malloc|mi_(malloc|zalloc|realloc)_aligned")
 
@@ -101,7 +108,7 @@ class Profiled:
 @contextlib.asynccontextmanager
 async def profiled(binary: str) -> AsyncIterator[Profiled]:
     port = free_port()
-    with tempfile.TemporaryDirectory() as name:
+    with tempfile.TemporaryDirectory() as name, open(f"{name}/log", "wb") as log:
         directory = Path(name)
         data = directory / "node"
         callgrind = [
@@ -112,6 +119,9 @@ async def profiled(binary: str) -> AsyncIterator[Profiled]:
         ]
         callgrind.append(f"--callgrind-out-file={directory}/callgrind.out")
         flags = [
+            "--config",
+            "/dev/null",
+            "--set=control.declare_after=1h",
             "--runtime",
             "hollow",
             "--name",
@@ -127,12 +137,15 @@ async def profiled(binary: str) -> AsyncIterator[Profiled]:
             "up",
             *flags,
             stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.DEVNULL,
+            stderr=log,
         )
         try:
             async with asyncio.timeout(START_SECONDS):
                 while True:
                     await asyncio.sleep(0.2)
+                    if process.returncode is not None:
+                        output = (directory / "log").read_text(errors="replace")
+                        raise RuntimeError(f"the node exited:\n{output[-2000:]}")
                     with contextlib.suppress(OSError, KeyError):
                         node = Node(
                             process.pid, port, client_tls(data / "admin.kubeconfig")
@@ -142,6 +155,9 @@ async def profiled(binary: str) -> AsyncIterator[Profiled]:
             await connection.wait_for(
                 "/api/v1/namespaces/default/serviceaccounts/default", b""
             )
+            status = {"conditions": [{"type": "Ready", "status": "True"}]}
+            other = compact({"metadata": {"name": OTHER_NODE}, "status": status})
+            await connection.expect(201, "POST", "/api/v1/nodes", other)
             result = Profiled(
                 node, directory, [await node.connect() for _ in range(CONNECTIONS)]
             )
@@ -149,7 +165,8 @@ async def profiled(binary: str) -> AsyncIterator[Profiled]:
             await result.control("instrumentation", "on")
             yield result
         finally:
-            process.kill()
+            with contextlib.suppress(ProcessLookupError):
+                process.kill()
             await process.wait()
 
 
@@ -178,15 +195,61 @@ def pod(index: int) -> str:
     return compact(body)
 
 
-async def patch(connection: Connection, path: str, body: object) -> None:
+def typical_pod(index: int) -> str:
+    body = json.loads(pod(index))
+    body["metadata"] |= {
+        "name": f"typical-{index}",
+        "creationTimestamp": None,
+        "annotations": {"prometheus.io/scrape": "true"},
+    }
+    probe = {"httpGet": {"path": "/healthz", "port": "http"}}
+    main = body["spec"]["containers"][0] | {
+        "livenessProbe": probe,
+        "readinessProbe": probe,
+        "securityContext": {"capabilities": {"drop": ["ALL"]}, "runAsNonRoot": True},
+        "volumeMounts": [{"name": "config", "mountPath": "/etc/web"}],
+    }
+    sidecar = {"name": "proxy", "image": "proxy:1", "args": ["-v"], "resources": {}}
+    spec = {
+        "nodeName": OTHER_NODE,
+        "containers": [main, sidecar],
+        "volumes": [{"name": "config", "configMap": {"name": "web"}}],
+    }
+    return compact(body | {"spec": spec, "status": {}})
+
+
+def running_status() -> object:
+    time = "2026-01-01T00:00:00Z"
+    types = ["Initialized", "Ready", "ContainersReady", "PodScheduled"]
+    condition = {"status": "True", "lastProbeTime": None, "lastTransitionTime": time}
+    container = {
+        "image": "web:1",
+        "imageID": "sha256:" + "a" * 64,
+        "ready": True,
+        "restartCount": 0,
+        "state": {"running": {"startedAt": time}},
+    }
+    status = {
+        "$setElementOrder/conditions": [{"type": name} for name in types],
+        "conditions": [condition | {"type": name} for name in types],
+        "containerStatuses": [container | {"name": name} for name in ("proxy", "web")],
+        "phase": "Running",
+        "startTime": time,
+    }
+    return {"status": status}
+
+
+async def patch(
+    connection: Connection, path: str, body: object, kind: str = "merge"
+) -> None:
     code, response = await connection.send(
-        "PATCH", path, compact(body), "merge-patch+json"
+        "PATCH", path, compact(body), f"{kind}-patch+json"
     )
     if code != 200:
         raise RuntimeError(f"PATCH {path} returned {code}: {response[:300]!r}")
 
 
-# Each step works on the pods that the first one creates.
+# Each step works on the pods of the last create.
 STEPS: dict[str, tuple[Send, int]] = {
     "create": (lambda to, i: to.expect(201, "POST", PODS, pod(i)), REQUESTS),
     "get": (lambda to, i: to.expect(200, "GET", f"{PODS}/pod-{i % REQUESTS}"), GETS),
@@ -204,13 +267,31 @@ STEPS: dict[str, tuple[Send, int]] = {
         REQUESTS,
     ),
     "delete": (lambda to, i: to.expect(200, "DELETE", f"{PODS}/pod-{i}"), REQUESTS),
+    "typical-create": (
+        lambda to, i: to.expect(201, "POST", PODS, typical_pod(i)),
+        REQUESTS,
+    ),
+    "typical-status": (
+        lambda to, i: patch(
+            to, f"{PODS}/typical-{i}/status", running_status(), "strategic-merge"
+        ),
+        REQUESTS,
+    ),
+    "typical-delete": (
+        lambda to, i: to.expect(200, "DELETE", f"{PODS}/typical-{i}"),
+        REQUESTS,
+    ),
 }
 
 
-async def measure(binary: str, keep: Path | None) -> dict[str, dict[str, int]]:
+async def measure(
+    binary: str, keep: Path | None, only: str | None
+) -> dict[str, dict[str, int]]:
     counts = {}
     async with profiled(binary) as node:
         for name, (send, count) in STEPS.items():
+            if only and name.startswith("typical") != (only == "typical"):
+                continue
             profile = await node.profile(send, count)
             instructions, allocations = totals(profile)
             counts[name] = {
@@ -228,14 +309,14 @@ def report(
 ) -> bool:
     """Prints the table. Returns whether every count is within its budget."""
     is_within = True
-    print(f"{'per request':<24} {'count':>12} {'recorded':>12}")
+    print(f"{'per request':<30} {'count':>12} {'recorded':>12}")
     for request, figures in counts.items():
         for unit, count in figures.items():
             known = recorded.get(request, {}).get(unit, 0)
             is_over = 0 < known * (1 + TOLERANCE) < count
             is_within = is_within and not is_over
             print(
-                f"{f'{request}, {unit}':<24} {count or '-':>12} {known or '-':>12}{'  over budget' if is_over else ''}"
+                f"{f'{request}, {unit}':<30} {count or '-':>12} {known or '-':>12}{'  over budget' if is_over else ''}"
             )
     return is_within
 
@@ -247,15 +328,14 @@ def main() -> int:
     parser.add_argument("binary")
     parser.add_argument("--record", action="store_true")
     parser.add_argument("--keep", type=Path)
+    parser.add_argument("--only", choices=["plain", "typical"])
     arguments = parser.parse_args()
-    counts = asyncio.run(measure(arguments.binary, arguments.keep))
+    counts = asyncio.run(measure(arguments.binary, arguments.keep, arguments.only))
+    recorded = json.loads(BUDGETS.read_text()) if BUDGETS.exists() else {}
     if arguments.record:
-        BUDGETS.write_text(json.dumps(counts, indent=2) + "\n")
-    return (
-        0
-        if report(counts, json.loads(BUDGETS.read_text()) if BUDGETS.exists() else {})
-        else 1
-    )
+        recorded |= counts
+        BUDGETS.write_text(json.dumps(recorded, indent=2) + "\n")
+    return 0 if report(counts, recorded) else 1
 
 
 if __name__ == "__main__":
