@@ -6,9 +6,10 @@
 
 mod fields;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -17,8 +18,7 @@ use crate::caller::Caller;
 use crate::target::ResourceRef;
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision, SharedSort as _, Timestamp};
-use shoal_world::memory::Defragmented;
+use shoal_model::{ObjectKey, ResourceId, Revision, SharedSort as _, Timestamp, json_text};
 
 /// The recorded resources. Secrets and ConfigMaps must not be added: a change quotes old and new values.
 pub const RECORDED_RESOURCES: [ResourceId; 8] = [
@@ -96,42 +96,62 @@ pub struct ChangeReport {
 
 /// The changes that this node has committed.
 pub struct ChangeLog {
-    owners: Arc<Defragmented<Journal>>,
-    dependents: Arc<Defragmented<Journal>>,
+    owners: Mutex<Journal>,
+    dependents: Mutex<Journal>,
 }
 
+/// Changes are held as text in one buffer. They outlive the requests that add them, so as separate allocations each
+/// would keep a page of the heap resident.
+#[derive(Default)]
 struct Journal {
-    changes: BTreeMap<(ObjectKey, Revision), ObjectChange>,
-    /// The keys of `changes`, oldest first. A write changes one object, so revisions are unique.
-    order: BTreeMap<Revision, ObjectKey>,
+    /// Oldest first.
+    entries: VecDeque<Entry>,
+    /// The JSON of the entries, in the same order.
+    text: VecDeque<u8>,
+    /// The number of entries with each [`Entry::object`].
+    counts: HashMap<u64, usize>,
     bytes: usize,
     /// The start of the node, or the time of the last change that [`MAX_JOURNAL_BYTES`] displaced.
-    since: String,
+    since: Timestamp,
+}
+
+#[derive(Clone, Copy)]
+struct Entry {
+    /// The digest of the object's key.
+    object: u64,
+    /// The digest of its resource and namespace.
+    scope: u64,
+    revision: Revision,
+    time: Timestamp,
+    text_bytes: usize,
+    /// Its share of [`MAX_JOURNAL_BYTES`].
+    bytes: usize,
 }
 
 impl ChangeLog {
     /// An empty log of a node that starts at `now`.
     pub fn new(now: Timestamp) -> Self {
-        let journal = || {
-            let since = now.rfc3339_micro();
-            let empty = Journal { changes: BTreeMap::new(), order: BTreeMap::new(), bytes: 0, since };
-            Defragmented::new(empty, Journal::deep_copy)
-        };
+        let journal = || Mutex::new(Journal { since: now, ..Journal::default() });
         Self { owners: journal(), dependents: journal() }
     }
 
     /// The newest changes that match `query`.
     pub fn report(&self, query: &ChangeQuery) -> ChangeReport {
-        let journal = self.journal(&query.key).lock();
         let is_list = query.key.name.is_empty();
-        let first_name = if is_list { query.name_prefix.as_str() } else { &*query.key.name };
-        let first = ObjectKey { name: first_name.into(), ..query.key.clone() };
+        let object = digest(&query.key);
+        let scope = scope_digest(&query.key);
+        let journal = self.journal(&query.key).lock();
+        let candidates = journal.select(&|entry| if is_list { entry.scope == scope } else { entry.object == object });
+        let since = journal.since.rfc3339_micro();
+        drop(journal);
+
         let is_selected = |key: &ObjectKey| {
-            let is_named = if is_list { key.name.starts_with(first_name) } else { key.name == query.key.name };
+            let is_named = if is_list { key.name.starts_with(&query.name_prefix) } else { key.name == query.key.name };
             is_named && key.resource == query.key.resource && key.namespace == query.key.namespace
         };
-        let selected = journal.changes.range((first, Revision(0))..).take_while(|((key, _), _)| is_selected(key));
-        let mut found: Vec<&ObjectChange> = selected.map(|(_, change)| change).collect();
+        let decoded: Vec<_> = candidates.iter().filter_map(|(entry, text)| entry.decode(text)).collect();
+        let mut found: Vec<&ObjectChange> =
+            decoded.iter().filter(|(key, _)| is_selected(key)).map(|(_, change)| change).collect();
         let may_have_lost_older = !is_list && found.len() == MAX_CHANGES_PER_OBJECT;
         found.retain(|change| change.revision >= query.first_revision);
         found.shared_sort_by_key(|change| std::cmp::Reverse(change.revision));
@@ -143,67 +163,99 @@ impl ChangeLog {
         };
         let items: Vec<ObjectChange> = found.iter().take_while(fits).map(|change| (*change).clone()).collect();
         let oldest = items.last().filter(|_| may_have_lost_older || items.len() < found.len());
-        let since = oldest.map_or(&journal.since, |oldest| std::cmp::max(&oldest.time, &journal.since)).clone();
+        let since = oldest.map_or(&since, |oldest| std::cmp::max(&oldest.time, &since)).clone();
         ChangeReport { items, since }
     }
 
     /// Adds a change that [`ObjectChange::describe`] returned, once it is committed.
     pub(crate) fn record(&self, target: &ResourceRef<'_>, change: ObjectChange, revision: Revision, now: Timestamp) {
         let key = ResourceRef { name: &change.name, ..*target }.key();
-        let change = ObjectChange { revision: revision.0, time: now.rfc3339_micro(), ..change };
-        self.journal(&key).lock().insert(key, change);
+        let ObjectChange { uid, verb, user, manager, fields, has_more_fields, .. } = &change;
+        let mut text = Vec::with_capacity(change.bytes());
+        let written = serde_json::to_writer(&mut text, &(&key, uid, verb, user, manager, fields, has_more_fields));
+        debug_assert!(written.is_ok(), "strings can always be written to memory");
+        let entry = Entry {
+            object: digest(&key),
+            scope: scope_digest(&key),
+            revision,
+            time: now,
+            text_bytes: text.len(),
+            bytes: change.bytes().max(text.len()),
+        };
+        self.journal(&key).lock().insert(entry, &text);
     }
 
     /// Removes the changes that `is_purged` selects.
     pub(crate) fn remove_where(&self, is_purged: &dyn Fn(&ObjectKey, &ObjectChange) -> bool) {
         for journal in [&self.owners, &self.dependents] {
-            let mut journal = journal.lock();
-            let purged = journal.changes.iter().filter(|((key, _), change)| is_purged(key, change));
-            let revisions: Vec<Revision> = purged.map(|((_, revision), _)| *revision).collect();
-            for revision in revisions {
-                journal.remove(revision);
+            let all = journal.lock().select(&|_| true);
+            for (entry, text) in all {
+                if entry.decode(&text).is_none_or(|(key, change)| is_purged(&key, &change)) {
+                    journal
+                        .lock()
+                        .remove_first(&|other| other.revision == entry.revision && other.object == entry.object);
+                }
             }
         }
     }
 
-    fn journal(&self, key: &ObjectKey) -> &Defragmented<Journal> {
+    fn journal(&self, key: &ObjectKey) -> &Mutex<Journal> {
         if DEPENDENT_RESOURCES.iter().any(|resource| key.is(*resource)) { &self.dependents } else { &self.owners }
     }
 }
 
 impl Journal {
-    fn deep_copy(&self) -> Self {
-        let copy = |((key, revision), change): (&(ObjectKey, Revision), &ObjectChange)| {
-            let key = ObjectKey { namespace: (*key.namespace).into(), name: (*key.name).into(), ..key.clone() };
-            ((key, *revision), change.clone())
-        };
-        let changes: BTreeMap<_, _> = self.changes.iter().map(copy).collect();
-        let order = changes.keys().map(|(key, revision)| (*revision, key.clone())).collect();
-        Self { changes, order, bytes: self.bytes, since: self.since.clone() }
-    }
-
-    fn insert(&mut self, key: ObjectKey, change: ObjectChange) {
-        let of_object = (key.clone(), Revision(0))..=(key.clone(), Revision(u64::MAX));
-        let mut newest_first = self.changes.range(of_object).rev().map(|((_, revision), _)| *revision);
-        if let Some(excess) = newest_first.nth(MAX_CHANGES_PER_OBJECT - 1) {
-            self.remove(excess);
+    fn insert(&mut self, entry: Entry, text: &[u8]) {
+        self.entries.push_back(entry);
+        self.text.extend(text);
+        self.bytes += entry.bytes;
+        let count = self.counts.entry(entry.object).or_default();
+        *count += 1;
+        if *count > MAX_CHANGES_PER_OBJECT {
+            self.remove_first(&|other| other.object == entry.object);
         }
-        let revision = Revision(change.revision);
-        self.bytes += change.bytes();
-        self.order.insert(revision, key.clone());
-        self.changes.insert((key, revision), change);
         while self.bytes > MAX_JOURNAL_BYTES {
-            let oldest = self.order.keys().next().copied();
-            let Some(removed) = oldest.and_then(|oldest| self.remove(oldest)) else { break };
+            let Some(removed) = self.remove_first(&|_| true) else { break };
             self.since = removed.time;
         }
     }
 
-    fn remove(&mut self, revision: Revision) -> Option<ObjectChange> {
-        let key = self.order.remove(&revision)?;
-        let change = self.changes.remove(&(key, revision))?;
-        self.bytes -= change.bytes();
-        Some(change)
+    fn remove_first(&mut self, matches: &dyn Fn(&Entry) -> bool) -> Option<Entry> {
+        let index = self.entries.iter().position(matches)?;
+        let start: usize = self.entries.iter().take(index).map(|entry| entry.text_bytes).sum();
+        let entry = self.entries.remove(index)?;
+        self.text.drain(start..start + entry.text_bytes);
+        self.bytes -= entry.bytes;
+        if let Some(count) = self.counts.remove(&entry.object).filter(|count| *count > 1) {
+            self.counts.insert(entry.object, count - 1);
+        }
+        Some(entry)
+    }
+
+    /// Copies entries with their text, so that they can be decoded without the lock.
+    fn select(&self, matches: &dyn Fn(&Entry) -> bool) -> Vec<(Entry, Vec<u8>)> {
+        let mut selected = Vec::new();
+        let mut start = 0;
+        for entry in &self.entries {
+            let end = start + entry.text_bytes;
+            if matches(entry) {
+                selected.push((*entry, self.text.range(start..end).copied().collect()));
+            }
+            start = end;
+        }
+        selected
+    }
+}
+
+impl Entry {
+    fn decode(&self, text: &[u8]) -> Option<(ObjectKey, ObjectChange)> {
+        let decoded = json_text::read::<(ObjectKey, String, ChangeVerb, String, String, Vec<FieldChange>, bool)>(text);
+        debug_assert!(decoded.is_ok(), "the text was written by `ChangeLog::record`");
+        let (key, uid, verb, user, manager, fields, has_more_fields) = decoded.ok()?;
+        let name = key.name.to_string();
+        let revision = self.revision.0;
+        let time = self.time.rfc3339_micro();
+        Some((key, ObjectChange { name, uid, revision, time, verb, user, manager, fields, has_more_fields }))
     }
 }
 
@@ -247,6 +299,14 @@ impl ObjectChange {
     }
 }
 
+fn scope_digest(key: &ObjectKey) -> u64 {
+    digest((&key.resource, &key.namespace))
+}
+
+fn digest(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -287,13 +347,27 @@ mod tests {
     }
 
     #[test]
-    fn deep_copy_of_a_journal_is_equal() {
+    fn change_log_returns_a_change_unaltered_after_its_neighbours_are_removed() {
         let log = ChangeLog::new(time(0));
-        (1..=5000).for_each(|revision| create(&log, id::PODS, &format!("p{}", revision % 3000), revision));
+        (1..5000).for_each(|revision| create(&log, id::PODS, &format!("p{revision}"), revision));
+        let change = ObjectChange {
+            name: "web".into(),
+            uid: "uid".into(),
+            revision: 5000,
+            time: time(5000).rfc3339_micro(),
+            verb: ChangeVerb::Update,
+            user: "user".into(),
+            manager: "manager".into(),
+            fields: vec![FieldChange { path: "spec.a".into(), before: None, after: Some("\"é\n".into()) }],
+            has_more_fields: true,
+        };
+        let target = ResourceRef::object(row(id::PODS).unwrap(), "shop", "");
+        log.record(&target, change.clone(), Revision(5000), time(5000));
+        (5001..5100).for_each(|revision| create(&log, id::PODS, "busy", revision));
+        log.remove_where(&|key, _| &*key.name != "web");
+        assert_eq!(report(&log, id::PODS, "", "").items, [change]);
         let journal = log.dependents.lock();
-        let copy = journal.deep_copy();
-        assert_eq!((&copy.changes, &copy.order), (&journal.changes, &journal.order));
-        assert_eq!((copy.bytes, &copy.since), (journal.bytes, &journal.since));
+        assert_eq!((journal.counts.len(), journal.text.len()), (1, journal.entries[0].text_bytes));
     }
 
     #[test]

@@ -1,13 +1,15 @@
 //! Events: what happened, told once; the same again counts one more. `limit` combines and drops what is too much.
 
 mod limit;
+mod recent;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use self::recent::{REMEMBERED_MAX, RecentDigests};
 use super::execute::unless;
 use super::target::row;
 use super::{Caller, Registry, ResourceRef};
@@ -17,26 +19,18 @@ use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{Revision, Timestamp};
 use shoal_plan::command::Regarding;
-use shoal_world::memory::Defragmented;
 
-/// Events whose repetition is recognized; of one that is older, a new one is made. As many as client-go remembers.
-const REMEMBERED_MAX: usize = 4096;
 /// Maximum length of a message in bytes. JSON escapes can make it six times as long, which is still below the limit for an Event.
 const MAX_MESSAGE_BYTES: usize = 8 << 10;
 
 /// Names of the events that were told last, by a digest of what they say.
-pub(super) struct EventCorrelator(Arc<Defragmented<Memory>>);
+#[derive(Default)]
+pub(super) struct EventCorrelator(Mutex<Memory>);
 
-impl Default for EventCorrelator {
-    fn default() -> Self {
-        Self(Defragmented::new(Memory::default(), Memory::clone))
-    }
-}
-
-#[derive(Default, Clone)]
+#[derive(Default)]
 struct Memory {
-    names: BTreeMap<u64, String>,
-    order: VecDeque<u64>,
+    /// The suffix of each name. The digest covers the rest, which is the object's name.
+    suffixes: RecentDigests<i64>,
     /// When deeds began that an event will tell of, by the object's uid and who does them.
     begun: BTreeMap<(String, String), Moment>,
     last_nanos: i64,
@@ -58,8 +52,9 @@ impl Memory {
 }
 
 impl EventCorrelator {
-    fn name(&self, digest: u64) -> Option<String> {
-        self.0.lock().names.get(&digest).cloned()
+    fn name(&self, digest: u64, object: &str) -> Option<String> {
+        let nanos = self.0.lock().suffixes.get(digest)?;
+        Some(event_name(object, nanos))
     }
 
     /// Notes that a deed begins, so that its event sorts before those of what follows from it, though told later.
@@ -85,18 +80,8 @@ impl EventCorrelator {
 
     /// A name that no event has: `<object>.<nanoseconds>`, so that events sort by when they happened.
     fn remember(&self, digest: u64, object: &str, moment: Moment) -> String {
-        let memory = &mut *self.0.lock();
-        let object: String = object.chars().take(200).collect();
-        let name = format!("{object}.{:016x}", moment.nanos);
-        if memory.names.insert(digest, name.clone()).is_none() {
-            memory.order.push_back(digest);
-        }
-        if memory.order.len() > REMEMBERED_MAX
-            && let Some(oldest) = memory.order.pop_front()
-        {
-            memory.names.remove(&oldest);
-        }
-        name
+        self.0.lock().suffixes.set(digest, moment.nanos);
+        event_name(object, moment.nanos)
     }
 }
 
@@ -127,7 +112,7 @@ impl Registry {
             limit::Treatment::Combine => (similar, format!("(combined from similar events): {message}")),
             limit::Treatment::Drop => return Ok(None),
         };
-        if let Some(name) = self.told.name(digest) {
+        if let Some(name) = self.told.name(digest, &regarding.key.name) {
             let place = ResourceRef::object(row, namespace, &name);
             if let Some(record) = self.stored(&place) {
                 let count = super::parse(&record.value)?.get("count").and_then(Value::as_i64).unwrap_or(0);
@@ -141,6 +126,10 @@ impl Registry {
         let created = self.create(caller, row, namespace, body, &options).await;
         unless(Reason::AlreadyExists, created.map(|written| written.revision))
     }
+}
+
+fn event_name(object: &str, nanos: i64) -> String {
+    format!("{object:.200}.{nanos:016x}")
 }
 
 fn truncate(message: &str) -> Cow<'_, str> {
@@ -216,11 +205,11 @@ mod tests {
         let names: Vec<String> =
             (0..20).map(|at| told.remember(20 - at, "pod", told.moment("u", "a", Timestamp(7)))).collect();
         assert!(names.is_sorted(), "{names:?}");
-        assert_eq!(told.name(20).as_ref(), names.first());
+        assert_eq!(told.name(20, "pod").as_ref(), names.first());
         for at in 100..100 + REMEMBERED_MAX as u64 {
             told.remember(at, "pod", told.moment("u", "a", Timestamp(8)));
         }
-        assert_eq!(told.name(20), None);
+        assert_eq!(told.name(20, "pod"), None);
     }
 
     #[test]

@@ -1,10 +1,9 @@
 //! Bounds on similar events: those of one object, source and reason. The numbers are client-go's, which limits all reasons
 //! together; here a frequent reason does not hide a rare one.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::REMEMBERED_MAX;
+use super::recent::RecentDigests;
 use shoal_model::Timestamp;
 
 /// From this many different messages on they are combined, until there was none for [`QUIET`].
@@ -21,15 +20,16 @@ pub(super) enum Treatment {
     Drop,
 }
 
-#[derive(Default, Clone)]
+#[derive(Default)]
 pub(super) struct EventLimits {
-    series: BTreeMap<u64, Series>,
-    order: VecDeque<u64>,
+    series: RecentDigests<Series>,
 }
 
-#[derive(Default, Clone)]
+#[derive(Default, Clone, Copy)]
 struct Series {
-    messages: BTreeSet<u64>,
+    /// The first `message_count` are the digests of different messages.
+    messages: [u64; COMBINED_FROM - 1],
+    message_count: usize,
     last: Timestamp,
     /// How long it takes until the whole burst is there again.
     debt: Duration,
@@ -38,28 +38,30 @@ struct Series {
 impl EventLimits {
     /// What becomes of an event, by the digests without and with its message.
     pub(super) fn admit(&mut self, similar: u64, same: u64, now: Timestamp) -> Treatment {
-        if !self.series.contains_key(&similar) {
-            self.order.push_back(similar);
-        }
-        if self.order.len() > REMEMBERED_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.series.remove(&oldest);
-        }
-        let series = self.series.entry(similar).or_default();
-        let passed = now.since(std::mem::replace(&mut series.last, now));
-        series.debt = series.debt.saturating_sub(passed);
+        let mut series = self.series.get(similar).unwrap_or_default();
+        let treatment = series.admit(same, now);
+        self.series.set(similar, series);
+        treatment
+    }
+}
+
+impl Series {
+    fn admit(&mut self, same: u64, now: Timestamp) -> Treatment {
+        let passed = now.since(std::mem::replace(&mut self.last, now));
+        self.debt = self.debt.saturating_sub(passed);
         if passed > QUIET {
-            series.messages.clear();
+            self.message_count = 0;
         }
-        if series.debt + REFILL > REFILL * BURST {
+        if self.debt + REFILL > REFILL * BURST {
             return Treatment::Drop;
         }
-        series.debt += REFILL;
-        if series.messages.len() + 1 < COMBINED_FROM {
-            series.messages.insert(same);
+        self.debt += REFILL;
+        if !self.messages.iter().take(self.message_count).any(|known| *known == same) {
+            let Some(free) = self.messages.get_mut(self.message_count) else { return Treatment::Combine };
+            *free = same;
+            self.message_count += 1;
         }
-        if series.messages.contains(&same) { Treatment::Record } else { Treatment::Combine }
+        Treatment::Record
     }
 }
 
