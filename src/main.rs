@@ -11,6 +11,9 @@ static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 static DASHBOARD: &[BundleFile] = include!(concat!(env!("OUT_DIR"), "/dashboard.rs"));
 
 fn main() -> std::process::ExitCode {
+    if std::env::args_os().any(|argument| argument == "up") {
+        allocator::prepare_node_process();
+    }
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     use_built_in_resolvers();
     shoal_model::version::set_commit(env!("SOURCE_COMMIT"));
