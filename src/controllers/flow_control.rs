@@ -10,11 +10,11 @@ use k8s_openapi::api::flowcontrol::v1::FlowSchema;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::kept::{KeptObjects, may_be_mended};
+use super::kept::{KeptObjects, encode_table, may_be_mended};
 use shoal_kube::json::list;
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
+use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::flow::{CATCH_ALL, EXEMPT};
 use shoal_plan::write::{self, Condition};
 use shoal_plan::{Controller, Follows, Plan, Snapshot};
@@ -109,7 +109,7 @@ fn subject(text: &str) -> Value {
     }
 }
 
-static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
+static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Box<str>>> = LazyLock::new(|| {
     let exempt = json!({ "type": "Exempt", "exempt": { "nominalConcurrencyShares": 0, "lendablePercent": 0 } });
     let level = |(name, shares, lendable, queues): Level| {
         let response = match queues {
@@ -137,7 +137,7 @@ static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
         }
         (ObjectKey::new(id::FLOW_SCHEMAS, "", name), object("FlowSchema", name, &spec))
     });
-    levels.chain(schemas).collect_tree()
+    encode_table(levels.chain(schemas))
 });
 
 /// Keeps them.
@@ -220,6 +220,7 @@ mod tests {
     fn every_level_and_flow_is_valid_and_names_a_level_that_is_there() {
         assert_eq!(DEFAULTS.len(), LEVELS.len() + 1 + SCHEMAS.len());
         for (key, object) in DEFAULTS.iter() {
+            let object = &serde_json::from_str::<Value>(object).unwrap();
             let row = Catalog::built_in().of_key(key).unwrap();
             let mut body = object.clone();
             shoal_kube::default::apply(row, &mut body);

@@ -8,7 +8,7 @@ use rand::RngCore;
 use serde_json::Value;
 
 use shoal_kube::object::{DecodeError, Object};
-use shoal_model::{ObjectKey, ResourceId, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Timestamp, json_text};
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 
 /// Keeps the objects of one table.
@@ -17,8 +17,8 @@ pub struct KeptObjects {
     pub name: &'static str,
     /// Of which resources they are.
     pub resources: &'static [ResourceId],
-    /// The table.
-    pub wanted: &'static LazyLock<BTreeMap<ObjectKey, Value>>,
+    /// The table, from [`encode_table`].
+    pub wanted: &'static LazyLock<BTreeMap<ObjectKey, Box<str>>>,
     /// An object as it should be, from what it is and what the table has; `None` where it is well as it is.
     pub mended: fn(Value, &Value) -> Option<Value>,
 }
@@ -48,16 +48,23 @@ impl Controller for KeptObjects {
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         let Some(wanted) = self.wanted.get(key) else { return Ok(Plan::default()) };
+        let wanted: Value = json_text::read(wanted.as_bytes())
+            .map_err(|error| DecodeError { key: key.clone(), reason: error.to_string() })?;
         let command = match snapshot.get(key) {
             None => self.resources.iter().find(|resource| key.is(**resource)).map(|resource| Command::Create {
                 resource: *resource,
                 namespace: key.namespace.to_string(),
-                body: wanted.clone(),
+                body: wanted,
             }),
-            Some(object) => (self.mended)(object.value()?, wanted).map(|body| write::replace(object, None, body)),
+            Some(object) => (self.mended)(object.value()?, &wanted).map(|body| write::replace(object, None, body)),
         };
         Ok(Plan { commands: command.into_iter().collect(), again_after: None })
     }
+}
+
+/// Encodes the objects as JSON. They are rarely read, and take many times more memory as values.
+pub fn encode_table(objects: impl Iterator<Item = (ObjectKey, Value)>) -> BTreeMap<ObjectKey, Box<str>> {
+    objects.map(|(key, object)| (key, object.to_string().into_boxed_str())).collect_tree()
 }
 
 /// Whether an object's annotation says that the cluster may change it.

@@ -6,18 +6,18 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::kept::{KeptObjects, may_be_mended};
+use crate::kept::{KeptObjects, encode_table, may_be_mended};
 use shoal_kube::json::list;
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, ObjectKey};
+use shoal_model::ObjectKey;
 use shoal_plan::rights::controllers;
 use shoal_plan::rights::table::{AUTO_UPDATE, read};
 use shoal_plan::write;
 
 const TABLE: &str = include_str!("defaults.txt");
 
-static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Value>> =
-    LazyLock::new(|| read(TABLE).into_iter().chain(controllers::objects()).collect_tree());
+static DEFAULTS: LazyLock<BTreeMap<ObjectKey, Box<str>>> =
+    LazyLock::new(|| encode_table(read(TABLE).into_iter().chain(controllers::objects())));
 
 /// Keeps them.
 pub const DEFAULT_ROLES: KeptObjects = KeptObjects {
@@ -56,6 +56,7 @@ mod tests {
             include_str!("../../plan/rights/controllers.txt").lines().filter(|line| !line.starts_with(['#', ' ']));
         assert_eq!(DEFAULTS.len(), lines.filter(|line| !line.starts_with(' ')).count() + 2 * of_controllers.count());
         for (key, object) in DEFAULTS.iter() {
+            let object = &serde_json::from_str::<Value>(object).unwrap();
             let row = Catalog::built_in().of_key(key).unwrap();
             let mut body = object.clone();
             shoal_kube::default::apply(row, &mut body);

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::kept::KeptObjects;
+use crate::kept::{KeptObjects, encode_table};
 use shoal_kube::kinds::SYSTEM_CLASSES;
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, ObjectKey};
+use shoal_model::ObjectKey;
 
-static CLASSES: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
+static CLASSES: LazyLock<BTreeMap<ObjectKey, Box<str>>> = LazyLock::new(|| {
     let class = |(name, value, description): &(&str, i64, &str)| {
         let body = json!({
             "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass",
@@ -18,7 +18,7 @@ static CLASSES: LazyLock<BTreeMap<ObjectKey, Value>> = LazyLock::new(|| {
         });
         (ObjectKey::new(id::PRIORITY_CLASSES, "", name), body)
     };
-    SYSTEM_CLASSES.iter().map(class).collect_tree()
+    encode_table(SYSTEM_CLASSES.iter().map(class))
 });
 
 /// Keeps them. Nothing of theirs can change.
