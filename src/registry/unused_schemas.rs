@@ -1,4 +1,4 @@
-//! Frees the compiled schemas of deleted and changed CustomResourceDefinitions.
+//! Frees the compiled schemas of deleted and changed CustomResourceDefinitions, and the remains of typed views.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,6 +10,7 @@ struct UnusedSchemas;
 impl Sweep for UnusedSchemas {
     fn sweep(&self) {
         Schema::free_unused();
+        shoal_kube::object::free_unused_views();
     }
 }
 

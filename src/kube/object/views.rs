@@ -56,6 +56,11 @@ impl ViewSlot {
     }
 }
 
+/// Frees the entries of objects that no longer exist. Each holds a small allocation, and with it a page of the heap.
+pub fn free_unused_views() {
+    KEPT.lock().unwrap_or_else(PoisonError::into_inner).retain(|entry| entry.strong_count() > 0);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

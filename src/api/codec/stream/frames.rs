@@ -52,7 +52,7 @@ impl Default for FrameCache {
 
 impl Sweep for FrameCache {
     fn sweep(&self) {
-        self.0.iter().for_each(|slot| slot.lock().clear());
+        self.0.iter().for_each(|slot| *slot.lock() = Vec::new());
     }
 }
 
