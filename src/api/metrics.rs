@@ -1,12 +1,13 @@
 //! Counts and times of requests, in Prometheus' text form.
 
+use std::collections::HashSet;
 use std::fmt::Write;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -64,6 +65,15 @@ pub struct Metrics {
     certificate_expiry: Histogram,
     in_flight: Gauge<i64, AtomicI64>,
     watches: Gauge<i64, AtomicI64>,
+    custom: Arc<Mutex<CustomSeries>>,
+}
+
+/// The series of custom resources. Without their removal, each deleted CRD would take memory until the next restart.
+#[derive(Default)]
+struct CustomSeries {
+    labels: HashSet<LabelsWithCode>,
+    /// The generation of the catalog at the last removal.
+    generation: u64,
 }
 
 /// Counts something while it lasts.
@@ -109,7 +119,17 @@ impl Metrics {
         let text = "Remaining validity of the client certificate of an API request in seconds";
         registry.register("apiserver_client_certificate_expiration_seconds", text, certificate_expiry.clone());
         let registry = Arc::new(RwLock::new(registry));
-        Self { registry, requests, terminations, durations, sli_durations, certificate_expiry, in_flight, watches }
+        Self {
+            registry,
+            requests,
+            terminations,
+            durations,
+            sli_durations,
+            certificate_expiry,
+            in_flight,
+            watches,
+            custom: Arc::default(),
+        }
     }
 
     /// Lets another part of the node add its own counts.
@@ -144,6 +164,27 @@ impl Metrics {
         self.terminations.get_or_create(&(*labels, [("code", code)])).inc();
     }
 
+    /// Notes that a request for a custom resource was counted. If the catalog has a new `generation`, this also removes
+    /// the series of the custom resources that are no longer served.
+    pub fn track_custom(&self, labels: &Labels, code: u16, generation: u64, is_served: &dyn Fn(&Labels) -> bool) {
+        let mut custom = self.custom.lock();
+        custom.labels.insert((*labels, [("code", code)]));
+        if generation <= custom.generation {
+            return;
+        }
+        custom.generation = generation;
+        custom.labels.retain(|series| {
+            let is_retained = is_served(&series.0);
+            if !is_retained {
+                self.requests.remove(series);
+                self.terminations.remove(series);
+                self.durations.remove(&series.0);
+                self.sli_durations.remove(&series.0);
+            }
+            is_retained
+        });
+    }
+
     /// Records the remaining validity of a client's certificate.
     pub fn observe_client_certificate(&self, remaining: Duration) {
         self.certificate_expiry.observe(remaining.as_secs_f64());
@@ -165,5 +206,26 @@ impl Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         Self::new()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_of_a_deleted_custom_resource_are_removed() {
+        let metrics = Metrics::new();
+        // The last request has an outdated catalog, which must remove nothing.
+        for (resource, generation, served) in
+            [("apples", 1, "apples"), ("pears", 2, "apples pears"), ("plums", 4, "pears plums"), ("pears", 3, "pears")]
+        {
+            let labels = Labels { resource, ..Labels::default() };
+            metrics.answered(&labels, 429, Duration::ZERO, Some(Duration::ZERO));
+            metrics.count_termination(&labels, 429);
+            metrics.track_custom(&labels, 429, generation, &|labels| served.contains(labels.resource));
+        }
+        let text = metrics.text(&[]);
+        assert_eq!(["apples", "pears", "plums"].map(|name| text.contains(name)), [false, true, true]);
     }
 }

@@ -46,12 +46,17 @@ impl Filter for Observation {
         tracing::debug!(code = outcome.code.as_u16(), ?client, ?error, "answered");
         self.refusals.answered(context.client_ip(), outcome.code, context.started);
         let code = outcome.code.as_u16();
-        let target = resource_labels(&self.registry.catalog(), &context.info).unwrap_or_default();
+        let catalog = self.registry.catalog();
+        let (target, is_custom) = resource_labels(&catalog, &context.info).unwrap_or_default();
         let labels = Labels { verb: context.metric_verb, component: "apiserver", ..target };
         let took = self.registry.world().clock.now().since(context.started);
         self.metrics.answered(&labels, code, took, context.has_passed_filters.then_some(context.waited));
         if outcome.code == StatusCode::TOO_MANY_REQUESTS && !context.has_passed_filters {
             self.metrics.count_termination(&labels, code);
+        }
+        if is_custom {
+            let is_served = |labels: &Labels| catalog.find(labels.group, labels.version, labels.resource).is_some();
+            self.metrics.track_custom(&labels, code, catalog.generation(), &is_served);
         }
         record_span(context, &labels, outcome.code);
     }
@@ -90,7 +95,8 @@ fn metric_verb(context: &RequestContext<'_>) -> &'static str {
 }
 
 /// Takes the label values from the catalog and never from the path, so that a client cannot create time series.
-fn resource_labels(catalog: &Catalog, info: &RequestInfo) -> Option<Labels> {
+/// Also returns whether the resource is a custom resource.
+fn resource_labels(catalog: &Catalog, info: &RequestInfo) -> Option<(Labels, bool)> {
     let requested = info.resource.as_ref()?;
     let resource = catalog.find(&requested.group, &requested.version, &requested.plural)?;
     let subresource = match &*requested.subresource {
@@ -105,5 +111,6 @@ fn resource_labels(catalog: &Catalog, info: &RequestInfo) -> Option<Labels> {
         "namespace"
     };
     let (group, version) = (resource.id.group, resource.version);
-    Some(Labels { group, version, resource: resource.id.plural, subresource, scope, ..Labels::default() })
+    let labels = Labels { group, version, resource: resource.id.plural, subresource, scope, ..Labels::default() };
+    Some((labels, resource.custom().is_some()))
 }
