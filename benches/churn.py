@@ -4,6 +4,7 @@
 Nodes with the hollow runtime run on loopback. The reference is the new cluster with a fixed set of objects. Clients then
 fill and delete namespaces, so the same objects remain. Events and the undo history are retained for one period of
 history too, Events for at least a minute. Their expiry is a write, and the last period begins with it.
+Memory is the resident size of the node process, which includes its code; the anonymous part is shown without a limit.
 The exit code is 1 if a figure does not come back.
 """
 
@@ -258,10 +259,11 @@ def exceeded(fresh: list[Figures], now: list[Figures]) -> list[str]:
 
 
 def print_table(voter: Voter, fresh: Figures, loaded: Figures, end: Figures) -> None:
-    print(f"\n{voter.name:<34} {'fresh':>9} {'churned':>9} {'end':>9} {'limit':>9}")
+    print(f"\n{voter.name:<34} {'fresh':>9} {'churned':>9} {'end':>9} {'limit':>9} {'end/fresh':>9}")
     for name in fresh:
         limit = f"{limits(fresh)[name]:.1f}" if name in limits(fresh) else ""
-        print(f"{name:<34} {fresh[name]:>9.1f} {loaded[name]:>9.1f} {end[name]:>9.1f} {limit:>9}")
+        ratio = f"{end[name] / fresh[name]:.2f}" if fresh[name] else ""
+        print(f"{name:<34} {fresh[name]:>9.1f} {loaded[name]:>9.1f} {end[name]:>9.1f} {limit:>9} {ratio:>9}")
 
 
 async def main(options: argparse.Namespace) -> bool:
