@@ -158,6 +158,9 @@ fn steps_between(base: &[u8], mut text: &[u8], limit: usize) -> Option<Vec<u8>> 
 
 /// The offsets in `base` and `text` at which they are equal again. The search ends soon after `room` bytes of the text.
 fn realign(base: &[u8], text: &[u8], room: usize, searches: &mut usize) -> Option<(usize, usize)> {
+    // Steps only move forward. After a longer skip, the rest of the base could not cover enough of the text. This also
+    // rejects most false matches, such as that of an inserted timestamp with a later one.
+    let max_skip = (base.len() + room).checked_sub(text.len())?;
     let mut from = 0;
     while from <= room {
         let quote = from + memchr(b'"', text.get(from..)?)?;
@@ -165,7 +168,8 @@ fn realign(base: &[u8], text: &[u8], room: usize, searches: &mut usize) -> Optio
         *searches = searches.checked_sub(1)?;
         // Usually only a value differs, and the anchor follows its end in the base too.
         let next = memchr(b'"', base).filter(|at| base.get(*at..).is_some_and(|rest| rest.starts_with(anchor)));
-        if let Some(found) = next.or_else(|| memmem::find(base, anchor)) {
+        let window = base.get(..max_skip + quote + ANCHOR_BYTES).unwrap_or(base);
+        if let Some(found) = next.or_else(|| memmem::find(window, anchor)) {
             let before = base.get(..found)?.iter().rev().zip(text.get(..quote)?.iter().rev());
             let equal = before.take_while(|(one, other)| one == other).count();
             return Some((found - equal, quote - equal));
@@ -222,6 +226,16 @@ mod tests {
         assert_eq!(delta.decode().as_ptr(), held.as_ptr());
         drop(held);
         assert_eq!(delta.decoded.lock().strong_count(), 0);
+    }
+
+    #[test]
+    fn delta_ignores_a_distant_match_of_inserted_text() {
+        let time = r#""time":"2026-01-01T00:00:00Z""#;
+        let base = pod("a", time);
+        let text = [b"{".as_slice(), time.as_bytes(), b",".as_slice(), &base[1..]].concat();
+        let delta = Delta::encode(&text, [&base].into_iter()).unwrap();
+        assert_eq!(delta.decode(), text);
+        assert!(delta.steps.len() < 60, "{}", delta.steps.len());
     }
 
     #[test]
