@@ -51,7 +51,9 @@ impl Delta {
         let mut best: Option<(&Bytes, Vec<u8>)> = None;
         let mut tried = None;
         // A delta keeps its base in memory, so a much larger one could cost more than it saves.
-        for base in bases.filter(|base| SIZES.contains(&base.len()) && base.len() <= 2 * text.len()) {
+        // A text that has grown much, as by a pod's first status, becomes the base for the replicas that follow it.
+        let lengths = text.len() - text.len() / GOOD_FRACTION..=2 * text.len();
+        for base in bases.filter(|base| SIZES.contains(&base.len()) && lengths.contains(&base.len())) {
             let limit = best.as_ref().map_or(text.len() / MAX_FRACTION, |(_, steps)| steps.len());
             if best.is_some() && limit <= text.len() / GOOD_FRACTION {
                 break;
@@ -216,7 +218,7 @@ mod tests {
         let bases = [Bytes::from(vec![b'"'; 2500]), pod("a", ""), pod("b", &status)];
         let text = pod("c", &status);
         assert_eq!(Delta::encode(&text, bases.iter()).unwrap().base(), &bases[2]);
-        assert!(Delta::encode(&text, bases[..1].iter()).is_none());
+        assert!(Delta::encode(&text, bases[..2].iter()).is_none());
     }
 
     #[test]
