@@ -6,14 +6,16 @@
     benches/kubernetes.py SHOAL --parts api --rounds 1 --perf DIRECTORY
 
 Parts:
-  api         creates, gets and lists of pods, and memory
+  api         creates, gets and lists of pods with JSON, and memory
+  protobuf    the same with protobuf
+  mixed       creates, status patches and deletes of pods beside watches
   schedule    pods created and bound on Node objects
   deployment  the same for the pods of one Deployment
   start       pods with real containers, and memory per pod
 
 The output directory receives table.md, ratios.svg, values.svg, results.json and the servers' logs. A ratio is the factor
 by which the second side is better than the first. docs/performance.md describes the method. The exit status is 1 if a
-measurement failed; a missed target is only marked.
+measurement failed; a missed target is only marked. BENCH_BUILD names the build of SHOAL if its directory does not.
 """
 
 import argparse
@@ -23,11 +25,12 @@ import os
 import shlex
 import shutil
 import sys
+import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-from kubernetes_bench import client, peer, report, sandbox
+from kubernetes_bench import client, go, peer, report, sandbox
 from kubernetes_bench.cluster import Side
 from kubernetes_bench.profilers import Callgrind, Perf, Profiler
 from kubernetes_bench.results import KUBERNETES, ROWS, Results
@@ -52,6 +55,7 @@ def build_parser() -> argparse.ArgumentParser:
     add("sides", nargs="*", metavar="SIDE", help="`kubernetes` or the path of a Shoal binary; one or two")
     add("--parts", type=parts, default=",".join(PARTS), help="comma-separated; PART:N limits its rounds (default: all)")
     add("--rounds", type=int, default=3, help="default: 3")
+    add("--minutes", type=float, default=20, help="repeat no part that would end later than this (default: 20)")
     add("--timeout", type=float, default=600, metavar="SECONDS", help="for one part on one side (default: 600)")
     add("--output", type=Path, default=TARGET / "bench/results", metavar="DIRECTORY", help="default: target/bench/results")
     add("--load", type=Path, metavar="RESULTS_JSON", help="report an earlier run instead of measuring")
@@ -102,9 +106,9 @@ async def measure(options: argparse.Namespace) -> Results:
     has_peer = "kubernetes" in options.sides
     names = [KUBERNETES if side == "kubernetes" else "Shoal" if has_peer else side for side in options.sides]
     versions = [side.version() for side in sides]
-    results = Results(names, versions, describe_machine(), dataclasses.asdict(options.sizes), options.sizes == Sizes())
-    client.program()
-    runner = Runner(sides, options.sizes, results, options.output, options.timeout)
+    sizes = dataclasses.asdict(options.sizes)
+    results = Results(names, versions, client.version(), describe_machine(), sizes, options.sizes == Sizes())
+    runner = Runner(sides, options.sizes, results, options.output, options.timeout, time.monotonic() + options.minutes * 60)
     for nth in range(options.rounds):
         await runner.run_round([name for name, limit in options.parts.items() if nth < limit])
     return results
@@ -119,6 +123,9 @@ def main() -> None:
         if not sandbox.is_inside():
             if "kubernetes" in options.sides:
                 peer.install(INSTALLATION)
+            client.build()
+            # /tmp may be a tmpfs, where files count as memory and fsync does nothing.
+            os.environ.setdefault("TMPDIR", "/var/tmp")
             sandbox.enter()
         with sandbox.prepared():
             results = asyncio.run(measure(options))
@@ -134,5 +141,7 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
+    except go.BuildError as error:
+        sys.exit(str(error))
     except KeyboardInterrupt:
         sys.exit("interrupted; `--load` reports the measurements that results.json has so far")

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from extension import certificate
 from kubernetes_bench import image, kubelet, peer
+from kubernetes_bench.cgroup import hierarchies
 from kubernetes_bench.cluster import ADDRESS, DEFAULT_ACCOUNT, Cluster, workspace
 from kubernetes_bench.sandbox import Processes
 
@@ -153,7 +154,7 @@ class Source(Client):
         """Has the effect of k3s-killall.sh: no servers, containers, bridge or packet filter rules remain."""
         for name in self.components:
             self.kill_component(name)
-        files = [file for root in kubelet.cgroup_hierarchies() for file in (root / self.cgroup[1:]).rglob("cgroup.procs")]
+        files = [file for root in hierarchies() for file in (root / self.cgroup[1:]).rglob("cgroup.procs")]
         for pid in {int(pid) for file in files for pid in file.read_text().split()} - {0}:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)

@@ -1,11 +1,11 @@
-"""The part `api`: creates, gets and lists of pods, and the memory around them."""
+"""The parts `api`, which uses JSON, and `protobuf`: creates, gets and lists of pods, and the memory around them."""
 
 import asyncio
 import statistics
 
-from request_path import PODS, Figures
+from request_path import Figures
 
-from . import client
+from . import access, client
 from .client import NUMBER, Load
 from .cluster import Cluster
 from .sizes import Sizes
@@ -32,65 +32,56 @@ def pending_pod(variables: int) -> object:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
-async def creates(cluster: Cluster, sizes: Sizes) -> Figures:
+async def creates(cluster: Cluster, step: str, load: Load) -> Figures:
     processes = cluster.processes
-    count = sizes.pods
-    async with client.connected(cluster, Load(PODS, pending_pod(sizes.variables), count)) as load:
-        with cluster.profiler.step(processes, "create"):
+    async with client.connected(cluster, load) as creator:
+        with cluster.profiler.step(processes, step):
             before = processes.cpu()
-            result = await load.run()
+            result = await creator.run()
             answered = processes.cpu()
             settled = await processes.settle()
+    total = {f"{step}_total_cpu": (settled - before) * 1e6 / result["count"]}
+    return per_request(step, result | {"server_cpu": answered - before}) | total
+
+
+def per_request(step: str, result: Figures) -> Figures:
     return {
-        "create_rate": count / result.seconds,
-        "create_cpu": (answered - before) * 1e6 / count,
-        "create_total_cpu": (settled - before) * 1e6 / count,
-        "create_client_cpu": result.cpu * 1e6 / count,
+        f"{step}_rate": result["count"] / result["seconds"],
+        f"{step}_count": result["count"],
+        f"{step}_cpu": result["server_cpu"] * 1e6 / result["count"],
+        f"{step}_client_cpu": result["cpu"] * 1e6 / result["count"],
     }
 
 
-async def gets(cluster: Cluster, sizes: Sizes) -> Figures:
-    requests = Load(f"{PODS}/pod-{NUMBER}", count=10**8, names=sizes.pods, seconds=sizes.get_seconds)
-    async with client.connected(cluster, requests) as load:
-        with cluster.profiler.step(cluster.processes, "get"):
-            before = cluster.processes.cpu()
-            result = await load.run()
-            cpu = cluster.processes.cpu() - before
-    return {
-        "get_rate": result.count / result.seconds,
-        "get_count": result.count,
-        "get_cpu": cpu * 1e6 / result.count,
-        "get_client_cpu": result.cpu * 1e6 / result.count,
-    }
-
-
-async def lists(cluster: Cluster, name: str, path: str) -> Figures:
-    with cluster.profiler.step(cluster.processes, name):
-        results = [await client.run(cluster, Load(path, connections=1)) for _ in range(LISTS)]
-    return {
-        f"{name}_time": statistics.median(result.seconds for result in results) * 1e3,
-        f"{name}_client_cpu": statistics.median(result.cpu for result in results) * 1e3,
-        f"{name}_megabytes": results[0].body_bytes / 1e6,
-    }
+async def lists(cluster: Cluster, step: str, load: Load) -> Figures:
+    """The client fails unless the list has every pod."""
+    results = [await client.run_step(cluster, step, load) for _ in range(LISTS)]
+    times = {"time": "received", "decoded_time": "seconds", "cpu": "server_cpu", "client_cpu": "cpu"}
+    figures = {f"{step}_{name}": statistics.median(one[key] for one in results) * 1e3 for name, key in times.items()}
+    return figures | {f"{step}_megabytes": results[0]["bytes"] / 1e6}
 
 
 def memory(cluster: Cluster, name: str) -> Figures:
     used = cluster.processes.memory()
-    return {f"{name}_memory": used.resident, f"{name}_anonymous": used.anonymous}
+    return {f"{name}_memory": used.working_set, f"{name}_anonymous": used.anonymous, f"{name}_mapped": used.mapped_files}
 
 
-async def measure(cluster: Cluster, sizes: Sizes) -> Figures:
+async def measure(cluster: Cluster, sizes: Sizes, protobuf: bool = False) -> Figures:
+    def load(name: str) -> Load:
+        return Load(name, pending_pod(sizes.variables), count=sizes.pods, seconds=sizes.get_seconds, protobuf=protobuf)
+
+    prefix = "protobuf_" if protobuf else ""
     await cluster.processes.settle()
     await asyncio.sleep(PAUSE_SECONDS)
-    figures = memory(cluster, "idle")
-    figures |= await creates(cluster, sizes)
-    figures |= memory(cluster, "created")
+    figures = memory(cluster, f"{prefix}idle")
+    figures |= await creates(cluster, f"{prefix}create", load("create"))
+    figures |= memory(cluster, f"{prefix}created")
     if sizes.get_seconds:
-        figures |= await gets(cluster, sizes)
-        figures |= await lists(cluster, "list", PODS)
-        figures |= await lists(cluster, "cached_list", f"{PODS}?resourceVersion=0")
+        figures |= per_request(f"{prefix}get", await client.run_step(cluster, f"{prefix}get", load("get")))
+        figures |= await lists(cluster, f"{prefix}list", load("list"))
         await asyncio.sleep(PAUSE_SECONDS)
-        figures |= memory(cluster, "loaded")
-    # The client fails unless the list has every pod.
-    await client.run(cluster, Load(PODS, count=sizes.pods, connections=1, text='"schedulerName":"none"'))
+        figures |= memory(cluster, f"{prefix}loaded")
+    else:
+        await client.run(cluster, load("list"))
+    access.verify_audit(cluster, sizes.pods)
     return figures

@@ -1,8 +1,7 @@
-"""Builds and runs client.c, which sends every timed request to both sides."""
+"""Runs benches/client, the client-go program that sends the timed requests to both sides."""
 
 import asyncio
 import contextlib
-import functools
 import json
 import os
 import subprocess
@@ -11,85 +10,61 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from request_path import CONNECTIONS, compact
+from request_path import Figures, compact
 
+from . import go
 from .cluster import Cluster
 
-# The client replaces this text by the number of the request.
+# The client replaces this text by the number of the object.
 NUMBER = "########"
+PROGRAM = Path(os.environ.get("CARGO_TARGET_DIR", go.BENCHES.parent / "target")).resolve() / "bench/client"
 
 
-@dataclass
 class Load:
-    """The requests of one run of the client. client.c describes the fields."""
+    """One run of the client. `client -h` describes the loads and the flags."""
 
-    path: str
-    body: object = None
-    count: int = 1
-    connections: int = CONNECTIONS
-    names: int = 10**8
-    seconds: float = 1e9
-    text: str | None = None
-
-    def request(self) -> str:
-        headers = "Host: 127.0.0.1\r\nUser-Agent: bench/1\r\nAccept: application/json\r\n"
-        if self.body is None:
-            return f"GET {self.path} HTTP/1.1\r\n{headers}\r\n"
-        body = compact(self.body)
-        headers += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
-        return f"POST {self.path} HTTP/1.1\r\n{headers}\r\n{body}"
-
-
-@dataclass
-class Result:
-    """Times are in seconds; `start` and `end` are on the monotonic clock, and `cpu` is the client's own."""
-
-    start: float
-    end: float
-    cpu: float
-    count: int
-    body_bytes: int
-
-    @property
-    def seconds(self) -> float:
-        return self.end - self.start
+    def __init__(self, name: str, body: object = None, **flags: object) -> None:
+        self.name = name
+        self.body = body
+        self.flags = flags
 
 
 @dataclass
 class Client:
-    """A client that has completed its handshakes."""
+    """A client that has connected and opened its watches."""
 
     process: asyncio.subprocess.Process
 
-    async def run(self) -> Result:
-        output, _ = await self.process.communicate(b"\n")
+    async def run(self) -> Figures:
+        """Every result has `start` on the monotonic clock, `seconds`, and the client's own `cpu` seconds."""
+        output, errors = await self.process.communicate(b"\n")
         if self.process.returncode:
-            raise RuntimeError("the load client failed")
-        return Result(**json.loads(output))
+            raise RuntimeError(f"the client exited with status {self.process.returncode}: {errors.decode().strip()[-500:]}")
+        return dict(json.loads(output))
 
 
-@functools.cache
-def program() -> Path:
-    path = Path(tempfile.mkdtemp()) / "client"
-    source = Path(__file__).with_name("client.c")
-    subprocess.run([os.environ.get("CC", "gcc"), "-O2", "-o", path, source, "-lssl", "-lcrypto"], check=True)
-    return path
+def build() -> None:
+    go.build("client", ".", PROGRAM)
+
+
+def version() -> str:
+    return f"client-go {go.required_version('client', 'k8s.io/client-go')}"
 
 
 @contextlib.asynccontextmanager
-async def connected(cluster: Cluster, load: Load) -> AsyncIterator[Client]:
-    with tempfile.NamedTemporaryFile(buffering=0) as request:
-        request.write(load.request().encode())
-        status = 200 if load.body is None else 201
-        arguments = [cluster.port, cluster.ca, cluster.identity, request.name, status]
-        arguments += [load.connections, load.count, load.names, load.seconds, *([load.text] if load.text else [])]
+async def started(kubeconfig: Path, load: Load) -> AsyncIterator[Client]:
+    with tempfile.NamedTemporaryFile(buffering=0) as body:
+        body.write(compact(load.body).encode())
+        flags = {"kubeconfig": kubeconfig, "object": body.name, "wait": True} | load.flags
+        arguments = [f"-{name}={value}" for name, value in flags.items()]
         pipe = subprocess.PIPE
-        process = await asyncio.create_subprocess_exec(program(), *map(str, arguments), stdin=pipe, stdout=pipe)
-        cluster.processes.ignore(process.pid)
+        process = await asyncio.create_subprocess_exec(PROGRAM, *arguments, load.name, stdin=pipe, stdout=pipe, stderr=pipe)
         try:
+            client = Client(process)
             if not process.stdout or not await process.stdout.readline():
-                raise RuntimeError("the load client failed to connect")
-            yield Client(process)
+                # It has exited, so this raises its error.
+                await client.run()
+            yield client
         finally:
             if process.returncode is None:
                 with contextlib.suppress(ProcessLookupError):
@@ -97,6 +72,22 @@ async def connected(cluster: Cluster, load: Load) -> AsyncIterator[Client]:
                 await process.wait()
 
 
-async def run(cluster: Cluster, load: Load) -> Result:
+@contextlib.asynccontextmanager
+async def connected(cluster: Cluster, load: Load) -> AsyncIterator[Client]:
+    async with started(cluster.user_kubeconfig, load) as client:
+        cluster.processes.ignore(client.process.pid)
+        yield client
+
+
+async def run(cluster: Cluster, load: Load) -> Figures:
     async with connected(cluster, load) as client:
         return await client.run()
+
+
+async def run_step(cluster: Cluster, step: str, load: Load) -> Figures:
+    """Runs a load under the profiler, and adds `server_cpu` to its result."""
+    async with connected(cluster, load) as client:
+        with cluster.profiler.step(cluster.processes, step):
+            before = cluster.processes.cpu()
+            result = await client.run()
+            return result | {"server_cpu": cluster.processes.cpu() - before}

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import ssl
 import tempfile
 from collections.abc import AsyncIterator, Iterator
@@ -12,6 +13,7 @@ from typing import Protocol
 from request_path import Connection, compact
 from sampling import isolate_network
 
+from . import cgroup
 from .profilers import Profiler
 from .sandbox import Processes, unmount_below
 
@@ -33,6 +35,30 @@ class Cluster:
     profiler: Profiler = field(default_factory=Profiler)
     # Processes that serve only the control plane, and so do not count for the memory of a pod.
     control_plane: set[int] = field(default_factory=set)
+
+    @property
+    def admin_kubeconfig(self) -> Path:
+        return self.identity.with_name("kubeconfig")
+
+    @property
+    def user_kubeconfig(self) -> Path:
+        """That of the load client, which only RBAC authorizes."""
+        return self.identity.with_name("user.kubeconfig")
+
+    @property
+    def audit_log(self) -> Path:
+        return self.identity.with_name("audit") / "audit.log"
+
+    def write_kubeconfig(self, path: Path, identity: Path) -> None:
+        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": str(self.ca)}
+        user = {"client-certificate": str(identity), "client-key": str(identity)}
+        access = {
+            "clusters": [{"name": "bench", "cluster": server}],
+            "users": [{"name": "bench", "user": user}],
+            "contexts": [{"name": "bench", "context": {"cluster": "bench", "user": "bench"}}],
+            "current-context": "bench",
+        }
+        path.write_text(compact(access))
 
     @contextlib.asynccontextmanager
     async def connection(self) -> AsyncIterator[Connection]:
@@ -77,15 +103,24 @@ class Side(Protocol):
 
 
 @contextlib.contextmanager
-def workspace(logs: Path) -> Iterator[tuple[Processes, Path]]:
+def workspace(logs: Path, group: Path | None = None) -> Iterator[tuple[Processes, Path]]:
     """The processes and the data directory of one cluster, which are removed afterwards."""
     # In a new network namespace, no cluster pays for the packet filter rules of an earlier one.
     isolate_network()
     logs.mkdir(parents=True, exist_ok=True)
-    processes = Processes(logs)
+    processes = Processes(logs, group)
     with tempfile.TemporaryDirectory() as directory:
         try:
             yield processes, Path(directory)
         finally:
             processes.kill()
             unmount_below(Path(directory))
+
+
+@contextlib.contextmanager
+def measured_workspace(logs: Path) -> Iterator[tuple[Processes, Path]]:
+    """A workspace whose servers run in a new memory cgroup."""
+    with cgroup.removed_afterwards(f"shoal-bench-{os.urandom(4).hex()}") as group:
+        cgroup.create(group)
+        with workspace(logs, group) as parts:
+            yield parts

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from request_path import compact
 
+from .cgroup import hierarchies, removed_afterwards, uncached_copy
 from .cluster import POLL_SECONDS, Cluster
 from .image import IMAGE
 
@@ -44,16 +45,6 @@ def remove_if_empty(directory: Path | str) -> None:
         os.rmdir(directory)
 
 
-def remove_cgroup(path: Path) -> None:
-    for directory, _, _ in os.walk(path, topdown=False):
-        remove_if_empty(directory)
-
-
-def cgroup_hierarchies() -> list[Path]:
-    mounts = [line.split() for line in Path("/proc/self/mounts").read_text().splitlines()]
-    return [Path(mount[1]) for mount in mounts if mount[2] in ("cgroup", "cgroup2") and mount[1].startswith("/sys/fs/cgroup")]
-
-
 @contextlib.contextmanager
 def protected_host() -> Iterator[str]:
     """Covers the host's sysctls and directories in the bench's mount namespace. Yields a new cgroup for the pods."""
@@ -74,9 +65,9 @@ def protected_host() -> Iterator[str]:
                 undo.callback(remove_if_empty, fixed)
             cover(fixed, "-t", "tmpfs", "bench")
         cgroup = f"shoal-bench-{Path(directory).name}"
-        for hierarchy in cgroup_hierarchies():
+        undo.enter_context(removed_afterwards(cgroup))
+        for hierarchy in hierarchies():
             (hierarchy / cgroup).mkdir(exist_ok=True)
-            undo.callback(remove_cgroup, hierarchy / cgroup)
         yield f"/{cgroup}"
 
 
@@ -87,7 +78,9 @@ async def start_containerd(cluster: Cluster, directory: Path, plugins: Path, ima
     (directory / "cni/bench.conflist").write_text(compact({"cniVersion": "1.0.0", "name": "bench", "plugins": [bridge]}))
     configuration = directory / "containerd.toml"
     configuration.write_text(CONTAINERD.format(directory=directory, image=IMAGE, plugins=plugins))
-    cluster.processes.start("containerd", ["containerd", "--config", str(configuration)])
+    copies = [uncached_copy(name) for name in ("containerd", "containerd-shim-runc-v2", "runc")]
+    search_path = os.pathsep.join([*map(os.path.dirname, copies), os.environ["PATH"]])
+    cluster.processes.start("containerd", [copies[0], "--config", str(configuration)], {"PATH": search_path})
     while not Path("/run/containerd/containerd.sock").exists():
         cluster.processes.check()
         await asyncio.sleep(POLL_SECONDS)

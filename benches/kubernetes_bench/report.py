@@ -40,7 +40,7 @@ def table(results: Results) -> str:
 
 def summary(results: Results) -> str:
     facts = [f"**{side}:** {version}" for side, version in zip(results.sides, results.versions, strict=True)]
-    facts += [f"**Machine:** {results.machine}", f"**Rounds:** {len(results.rounds)}"]
+    facts += [f"**Client:** {results.client}", f"**Machine:** {results.machine}", f"**Rounds:** up to {len(results.rounds)}"]
     facts += [f"**Failed:** {failure}" for failure in results.failures]
     return table(results) + "\n" + "".join(f"- {fact}\n" for fact in facts)
 
@@ -60,7 +60,7 @@ def replace_marked(page: Path, text: str) -> None:
 
 
 def write_docs(results: Results, root: Path) -> None:
-    """Replaces the table and the plot of the performance page, and the README's five figures."""
+    """Replaces the table and the plot of the performance page, and the README's figures."""
     plot = "![The ratio of each measurement, with its rounds and its target](images/performance.svg)\n"
     replace_marked(root / "docs/performance.md", f"{summary(results)}\n{plot}")
     (root / "docs/images/performance.svg").write_text(plots.ratios(results))

@@ -33,27 +33,46 @@ class Row:
         return number(value) + ("" if self.is_rate else " ") + self.unit
 
 
+def request_rows(prefix: str, encoding: str) -> list[Row]:
+    return [
+        Row(f"{prefix}create_rate", f"Pod creates, {encoding}", "/s", 10, is_in_readme=True),
+        Row(f"{prefix}create_cpu", f"Server CPU per create, {encoding}", "µs", 15),
+        Row(f"{prefix}create_total_cpu", f"The same until idle, {encoding}", "µs"),
+        Row(f"{prefix}get_rate", f"Pod gets, {encoding}", "/s", 15),
+        Row(f"{prefix}get_cpu", f"Server CPU per get, {encoding}", "µs"),
+        Row(f"{prefix}list_time", f"List of {{pods:,}} pods received, {encoding}", "ms", 50, is_in_readme=not prefix),
+        Row(f"{prefix}list_decoded_time", f"List received and decoded, {encoding}", "ms", is_in_readme=not prefix),
+        Row(f"{prefix}list_cpu", f"Server CPU per list, {encoding}", "ms"),
+    ]
+
+
 ROWS = [
-    Row("create_rate", "Pod creates", "/s", 10, is_in_readme=True),
-    Row("create_cpu", "Server CPU per create", "µs", 15),
-    Row("create_total_cpu", "Server CPU per create, until idle", "µs"),
-    Row("get_rate", "Pod gets", "/s", 12),
-    Row("get_cpu", "Server CPU per get", "µs"),
-    Row("list_time", "List of {pods:,} pods", "ms", 30, is_in_readme=True),
-    Row("cached_list_time", "List with resourceVersion=0", "ms"),
-    Row("idle_memory", "Memory, idle", "MB", 10, is_in_readme=True),
-    Row("created_memory", "Memory with {pods:,} pods", "MB"),
-    Row("loaded_memory", "Memory after the gets and lists", "MB", 15),
+    *request_rows("", "JSON"),
+    *request_rows("protobuf_", "protobuf"),
+    Row("mixed_rate", "Mixed writes beside {watches:,} watches", "/s"),
+    Row("mixed_cpu", "Server CPU per mixed write", "µs"),
+    Row("mixed_delay", "From a write to its event, p99", "ms"),
+    Row("idle_memory", "Working set, idle", "MB", 10, is_in_readme=True),
+    Row("idle_anonymous", "Anonymous memory, idle", "MB"),
+    Row("idle_mapped", "Mapped files, idle", "MB"),
+    Row("created_memory", "Working set with {pods:,} pods", "MB"),
+    Row("created_anonymous", "Anonymous memory with {pods:,} pods", "MB"),
+    Row("loaded_memory", "Working set after the reads", "MB", 15),
+    Row("loaded_anonymous", "Anonymous memory after the reads", "MB"),
+    Row("watched_memory", "Working set with {watches:,} watches", "MB"),
+    Row("watched_anonymous", "Anonymous memory with {watches:,} watches", "MB"),
     Row("schedule_rate", "Pods created and bound, {nodes:,} Nodes", "/s"),
     Row("deployment_time", "Deployment of {replicas:,} replicas bound", "s", is_in_readme=True),
     Row("single_time", "One pod Running", "ms"),
     Row("burst_time", "{burst:,} pods Running", "s", 15, is_in_readme=True),
     Row("burst_cpu", "CPU per pod start", "ms"),
-    Row("pod_memory", "Memory per running pod", "MB", 3),
-    Row("create_client_cpu", "Client CPU per create", "µs"),
-    Row("get_client_cpu", "Client CPU per get", "µs"),
-    Row("list_client_cpu", "Client CPU per list", "ms"),
-    Row("schedule_client_cpu", "Client CPU per bound pod", "µs"),
+    Row("pod_memory", "Working set per running pod", "MB", 3),
+    Row("pod_anonymous", "Anonymous memory per running pod", "MB"),
+    Row("create_client_cpu", "Client CPU per create, JSON", "µs"),
+    Row("protobuf_create_client_cpu", "Client CPU per create, protobuf", "µs"),
+    Row("get_client_cpu", "Client CPU per get, JSON", "µs"),
+    Row("protobuf_get_client_cpu", "Client CPU per get, protobuf", "µs"),
+    Row("mixed_client_cpu", "Client CPU per mixed write", "µs"),
 ]
 
 
@@ -81,6 +100,7 @@ class Results:
 
     sides: list[str]
     versions: list[str]
+    client: str
     machine: str
     sizes: dict[str, int]
     has_default_sizes: bool

@@ -7,20 +7,24 @@ being measured, so daemons and shims are counted without knowing their names, an
 import asyncio
 import contextlib
 import os
-import re
 import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
 from pathlib import Path
+
+from . import cgroup
 
 # Servers are idle below this share of one core. An idle Kubernetes control plane uses about half of it.
 IDLE_SHARE = 0.1
 IDLE_SECONDS = 1.0
+# On slow cores, a Kubernetes with many Nodes may never fall below that share.
+MAX_SETTLE_SECONDS = 30
 STOP_SECONDS = 60
+# The kernel updates a cgroup's statistics in batches.
+CHARGE_TOLERANCE = 0.9
 
 
 def is_inside() -> bool:
@@ -59,26 +63,26 @@ def all_pids() -> set[int]:
     return {int(name) for name in os.listdir("/proc") if name.isdigit()}
 
 
-@dataclass
-class Memory:
-    """Megabytes. `resident` is the sum of the proportional set sizes, which counts a shared page once."""
-
-    resident: float
-    anonymous: float
-    page_tables: float
-
-
 class Processes:
-    """The processes that have started in the sandbox since this object was created."""
+    """The processes that have started in the sandbox since this object was created.
 
-    def __init__(self, logs: Path) -> None:
+    With `group`, each server runs in a cgroup of its name below that one.
+    """
+
+    def __init__(self, logs: Path, group: Path | None = None) -> None:
         if not is_inside():
             raise RuntimeError("processes can be attributed only inside the sandbox")
         self.logs = logs
+        self.group = group
+        # The cgroups to which the servers move processes, such as those of pods.
+        self.other_groups: list[Path] = []
         self.ignored = all_pids()
         self.servers: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, name: str, command: list[str], settings: dict[str, str] | None = None) -> int:
+        if self.group:
+            cgroup.create(self.group / name)
+            command = cgroup.entering(self.group / name, command)
         with (self.logs / f"{name}.log").open("wb") as log:
             environment = os.environ | (settings or {})
             # In a session of its own, a server survives Ctrl-C until the bench has removed its containers.
@@ -112,23 +116,36 @@ class Processes:
 
     async def settle(self) -> float:
         """Waits until the servers are idle, and returns their CPU seconds at the start of the idle period."""
+        deadline = time.monotonic() + MAX_SETTLE_SECONDS
         while True:
             self.check()
             before = self.cpu()
             await asyncio.sleep(IDLE_SECONDS)
-            if self.cpu() - before < IDLE_SHARE * IDLE_SECONDS:
+            if self.cpu() - before < IDLE_SHARE * IDLE_SECONDS or time.monotonic() > deadline:
                 return before
 
-    def memory(self, without: Collection[int] = ()) -> Memory:
-        resident = anonymous = page_tables = 0
-        for pid in all_pids() - self.ignored - set(without):
+    def memory(self, without: Collection[int] = ()) -> cgroup.Memory:
+        """The memory of the side's cgroups, without those of the servers with these process IDs."""
+        if not self.group:
+            raise RuntimeError("memory can be measured only in a cgroup")
+        self.verify_charges([self.group, *self.other_groups])
+        servers = [self.group / name for name, server in self.servers.items() if server.pid not in without]
+        return cgroup.memory(servers + self.other_groups)
+
+    def verify_charges(self, groups: list[Path]) -> None:
+        """Fails if a process, or the code that it maps, is charged to another cgroup."""
+        code = 0.0
+        for pid in all_pids() - self.ignored:
             with contextlib.suppress(OSError):
-                text = Path(f"/proc/{pid}/smaps_rollup").read_text() + Path(f"/proc/{pid}/status").read_text()
-                sizes = dict(re.findall(r"(\w+):\s+(\d+) kB", text))
-                resident += int(sizes.get("Pss", 0))
-                anonymous += int(sizes.get("Pss_Anon", 0))
-                page_tables += int(sizes.get("VmPTE", 0))
-        return Memory(*(kilobytes * 1024 / 1e6 for kilobytes in (resident, anonymous, page_tables)))
+                group = cgroup.of_process(pid)
+                mapped = cgroup.mapped_from_copies(pid)
+                # On cgroup v1, an exiting process appears in the root.
+                if mapped and not any(map(group.is_relative_to, groups)):
+                    raise RuntimeError(f"process {pid} is in {group}, which is not measured")
+                code += mapped
+        charged = cgroup.memory(groups).mapped_files
+        if charged < code * CHARGE_TOLERANCE:
+            raise RuntimeError(f"only {charged:.0f} of {code:.0f} MB of code are charged to the cgroups; TMPDIR must be on a disk")
 
     def with_argument(self, argument: str) -> set[int]:
         """The processes whose last argument is `argument`."""

@@ -1,15 +1,18 @@
-"""The parts `schedule`, `deployment` and `start`, which time pods from their creation until a watch reports them."""
+"""The parts `mixed`, `schedule`, `deployment` and `start`, which time writes until a watch reports them."""
 
 import asyncio
 import json
 import statistics
+import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from devices import NODES, node
-from request_path import CONNECTIONS, PODS, Figures
+from request_path import Figures
 from sampling import DEPLOYMENTS
 
-from . import client
+from . import api, client
+from .cgroup import Memory
 from .client import NUMBER, Load
 from .cluster import POLL_SECONDS, Cluster
 from .image import IMAGE
@@ -17,7 +20,7 @@ from .sizes import Sizes
 
 BOUND = "spec.nodeName!="
 RUNNING = "status.phase=Running"
-# The last argument of every container, by which its memory is left out.
+# The last argument of every container, by which the containers are counted.
 SLEEP_SECONDS = "86400"
 SIMULATED = {"bench": "simulated"}
 
@@ -41,25 +44,23 @@ def template(batch: str, node_selector: dict[str, str]) -> dict[str, dict[str, o
 def pods(batch: str, count: int, node_selector: dict[str, str]) -> Load:
     pod = template(batch, node_selector)
     pod["metadata"]["name"] = f"{batch}-{NUMBER}"
-    return Load(PODS, {"apiVersion": "v1", "kind": "Pod", **pod}, count, min(count, CONNECTIONS))
+    return Load("create", {"apiVersion": "v1", "kind": "Pod", **pod}, count=count, protobuf=True)
 
 
-async def time_until(cluster: Cluster, creates: Load, batch: str, count: int, selector: str) -> Cost:
-    """From the first create until `count` pods of the batch match the field selector."""
-    version = int(json.loads(await cluster.get(f"{PODS}?resourceVersion=0"))["metadata"]["resourceVersion"])
-    path = f"{PODS}?watch=1&resourceVersion={NUMBER}&labelSelector=batch={batch}&fieldSelector={selector}"
-    watch = Load(path, count=count, connections=1, names=version, text='"type":"ADDED"')
-    async with client.connected(cluster, watch) as watcher, client.connected(cluster, creates) as creator:
+async def time_until(cluster: Cluster, create: Callable[[], Awaitable[Figures]], batch: str, count: int, selector: str) -> Cost:
+    """From the first create until `count` different pods of the batch have matched the field selector."""
+    watch = Load("watch", count=count, labels=f"batch={batch}", fields=selector, protobuf=True)
+    async with client.connected(cluster, watch) as watcher:
         with cluster.profiler.step(cluster.processes, batch):
             before = cluster.processes.cpu()
-            watched, created = await asyncio.gather(watcher.run(), creator.run())
+            watched, created = await asyncio.gather(watcher.run(), create())
             cpu = cluster.processes.cpu() - before
-    return Cost(watched.end - created.start, cpu, watched.cpu + created.cpu)
+    return Cost(watched["start"] + watched["seconds"] - created["start"], cpu, watched["cpu"] + created["cpu"])
 
 
-async def verify_bound(cluster: Cluster, count: int) -> None:
-    """The client fails unless a list has that many bound pods, so a resumed watch cannot have counted a pod twice."""
-    await client.run(cluster, Load(f"{PODS}?resourceVersion=0", count=count, connections=1, text='"nodeName":"node-'))
+async def time_pods(cluster: Cluster, batch: str, count: int, node_selector: dict[str, str], selector: str) -> Cost:
+    async with client.connected(cluster, pods(batch, count, node_selector)) as creator:
+        return await time_until(cluster, creator.run, batch, count, selector)
 
 
 async def wait_for_nodes(cluster: Cluster, count: int) -> None:
@@ -74,19 +75,36 @@ async def wait_for_nodes(cluster: Cluster, count: int) -> None:
     await cluster.processes.settle()
 
 
-async def add_nodes(cluster: Cluster, count: int) -> None:
-    """Adds Node objects without a process. Pods that are bound to them stay Pending."""
+def simulated_node() -> object:
     body = node(f"node-{NUMBER}")
     body["metadata"]["labels"] |= SIMULATED
-    await client.run(cluster, Load(NODES, body, count))
+    return {"apiVersion": "v1", "kind": "Node", **body}
+
+
+async def add_nodes(cluster: Cluster, count: int) -> None:
+    """Adds Node objects without a process. Pods that are bound to them stay Pending."""
+    await client.run(cluster, Load("create", simulated_node(), count=count, kubeconfig=cluster.admin_kubeconfig))
     await wait_for_nodes(cluster, count + 1)
+
+
+async def mixed(cluster: Cluster, sizes: Sizes) -> Figures:
+    """The client fails unless each watch gets the events of its pods, once and in order."""
+    await add_nodes(cluster, sizes.watches)
+    load = Load("mixed", api.pending_pod(sizes.variables), count=sizes.churned, watches=sizes.watches, protobuf=True)
+    async with client.connected(cluster, load) as writer:
+        figures = api.memory(cluster, "watched")
+        with cluster.profiler.step(cluster.processes, "mixed"):
+            before = cluster.processes.cpu()
+            result = await writer.run()
+            result["server_cpu"] = cluster.processes.cpu() - before
+    figures |= {"mixed_delay": result["delay_p99"] * 1e3, "mixed_events": result["events"], "mixed_resumes": result["resumes"]}
+    return figures | api.per_request("mixed", result)
 
 
 async def schedule(cluster: Cluster, sizes: Sizes) -> Figures:
     await add_nodes(cluster, sizes.nodes)
     count = sizes.scheduled
-    cost = await time_until(cluster, pods("schedule", count, SIMULATED), "schedule", count, BOUND)
-    await verify_bound(cluster, count)
+    cost = await time_pods(cluster, "schedule", count, SIMULATED, BOUND)
     return {
         "schedule_rate": count / cost.seconds,
         "schedule_cpu": cost.cpu * 1e6 / count,
@@ -98,24 +116,27 @@ async def deployment(cluster: Cluster, sizes: Sizes) -> Figures:
     await add_nodes(cluster, sizes.nodes)
     selector = {"matchLabels": {"batch": "deployment"}}
     spec = {"replicas": sizes.replicas, "selector": selector, "template": template("deployment", SIMULATED)}
-    create = Load(DEPLOYMENTS, {"metadata": {"name": "bench"}, "spec": spec}, connections=1)
+
+    async def create() -> Figures:
+        start = time.monotonic()
+        await cluster.create(DEPLOYMENTS, {"metadata": {"name": "bench"}, "spec": spec})
+        return {"start": start, "cpu": 0}
+
     cost = await time_until(cluster, create, "deployment", sizes.replicas, BOUND)
-    await verify_bound(cluster, sizes.replicas)
     return {"deployment_time": cost.seconds, "deployment_cpu": cost.cpu, "deployment_client_cpu": cost.client_cpu}
 
 
-def node_memory(cluster: Cluster, running: int) -> float:
-    """Megabytes of the node's processes and their page tables, without the containers' own processes."""
+def node_memory(cluster: Cluster, running: int) -> Memory:
+    """The memory of the node with its pods."""
     containers = cluster.processes.with_argument(SLEEP_SECONDS)
     if len(containers) != running:
         raise RuntimeError(f"{running} pods are Running, but {len(containers)} containers exist")
-    used = cluster.processes.memory(without=containers | cluster.control_plane)
-    return used.resident + used.page_tables
+    return cluster.processes.memory(without=cluster.control_plane)
 
 
 async def start(cluster: Cluster, sizes: Sizes) -> Figures:
     async def run(batch: str, count: int) -> Cost:
-        return await time_until(cluster, pods(batch, count, {}), batch, count, RUNNING)
+        return await time_pods(cluster, batch, count, {}, RUNNING)
 
     await wait_for_nodes(cluster, 1)
     # The first pod unpacks the image and creates the bridge.
@@ -135,5 +156,6 @@ async def start(cluster: Cluster, sizes: Sizes) -> Figures:
         "single_time": statistics.median(one.seconds for one in singles) * 1e3,
         "burst_time": burst.seconds,
         "burst_cpu": burst.cpu * 1e3 / sizes.burst,
-        "pod_memory": (after - before) / sizes.burst,
+        "pod_memory": (after.working_set - before.working_set) / sizes.burst,
+        "pod_anonymous": (after.anonymous - before.anonymous) / sizes.burst,
     }
