@@ -80,7 +80,8 @@ async fn look(node: &UpgradeNode, clocks: &mut LeaderClocks) -> Result<Duration,
             tracing::debug!(error = status.message, "failed to delete the test pod of the upgrade");
         }
     }
-    if !is_running && store.level() >= level::able() {
+    // The quorum controller raises level 0, that of a new cluster. A report would make each node read its whole binary.
+    if !is_running && (store.level() == 0 || store.level() >= level::able()) {
         *clocks = LeaderClocks::default();
         return Ok(IDLE_INTERVAL);
     }
