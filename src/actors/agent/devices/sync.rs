@@ -53,17 +53,17 @@ pub async fn run(parts: DeviceServices, agent: ActorRef<Message>) {
     let mut log = ProblemLog::default();
     loop {
         tokio::select! {
-                    _ = timer.tick() => {
-        timer.reset_at(tick::deadline(SCAN_INTERVAL, tick::STEP));
-                        let problems = offer_cdi_devices(&parts).await;
-                        log.report(&parts, problems).await;
-                        expire(&parts, &agent).await;
-                    }
-                    _ = changes.changed() => {
-                        publish(&parts, &agent).await;
-                        sleep(CHANGE_INTERVAL).await;
-                    }
-                }
+            _ = timer.tick() => {
+                timer.reset_at(tick::deadline(SCAN_INTERVAL, tick::STEP));
+                let problems = offer_cdi_devices(&parts).await;
+                log.report(&parts, problems).await;
+                expire(&parts, &agent).await;
+            }
+            _ = changes.changed() => {
+                publish(&parts, &agent).await;
+                sleep(CHANGE_INTERVAL).await;
+            }
+        }
     }
 }
 
