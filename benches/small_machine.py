@@ -35,6 +35,7 @@ SIDES = ["kubernetes", "shoal"]
 USAGE = [
     ("working_set", "Memory, working set", "MB", 1e-6, 10),
     ("anonymous", "Memory, anonymous", "MB", 1e-6, 10),
+    ("mapped_files", "Mapped files, partly outside the working set", "MB", 1e-6, 0),
     ("cpu", "CPU, share of one core", "%", 100, 10),
     ("wakeups", "Wake-ups per second", "", 1, 0),
     ("written", "Written per hour", "MB", 3600e-6, 10),

@@ -8,6 +8,7 @@ import contextlib
 import os
 import re
 import shutil
+import signal
 import tempfile
 import time
 import uuid
@@ -17,7 +18,7 @@ from pathlib import Path
 from import_lab.commands import eventually, run
 from kubernetes_bench import cgroup
 from kubernetes_bench.cgroup import IS_V2, MOUNT
-from kubernetes_bench.sandbox import Processes
+from kubernetes_bench.sandbox import Processes, all_pids
 from sampling import isolate_network
 
 SECTOR_BYTES = 512
@@ -64,7 +65,7 @@ class Machine:
         self.cgroup = f"shoal-small-{uuid.uuid4().hex[:8]}"
         groups = [hierarchy / self.cgroup for hierarchy in cgroup.hierarchies()]
         with cgroup.removed_afterwards(self.cgroup), contextlib.ExitStack() as undo:
-            undo.callback(self.processes.kill)
+            undo.callback(self.power_off)
             for group in groups:
                 create_cgroup(group)
                 create_cgroup(group / "system")
@@ -72,6 +73,23 @@ class Machine:
             self.cover("/proc/sys/kernel/random/boot_id", f"{uuid.uuid4()}\n")
             self.cover("/etc/resolv.conf", "nameserver 192.0.2.254\n")
             yield
+
+    def power_off(self) -> None:
+        def kill_remaining() -> bool:
+            pids = all_pids() - self.processes.ignored
+            # All stop first, so that none records the death of another.
+            for number in (signal.SIGSTOP, signal.SIGKILL):
+                for pid in pids:
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, number)
+            # A runtime may just have frozen a container. With cgroup v1, that outlasts SIGKILL.
+            for state in (MOUNT / "freezer" / self.cgroup).rglob("freezer.state"):
+                state.write_text("THAWED")
+            for server in self.processes.servers.values():
+                server.poll()
+            return not pids
+
+        eventually("the machine's processes to end", kill_remaining, 0.1)
 
     def create_namespaces(self, groups: list[Path]) -> None:
         pid = self.processes.start("init", [*joining(groups), "unshare", "--cgroup", "--mount", "sleep", "infinity"])
@@ -105,6 +123,7 @@ class Machine:
         return {
             "working_set": working_set,
             "anonymous": stat["anon" if IS_V2 else "total_rss"],
+            "mapped_files": stat["file_mapped" if IS_V2 else "total_mapped_file"],
             "unreclaimable": working_set - stat[f"{prefix}active_file"],
         }
 

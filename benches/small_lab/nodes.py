@@ -15,7 +15,13 @@ from pathlib import Path
 
 from extension import certificate
 from import_lab import objects
-from import_lab.commands import KUBERNETES, PROGRAMS, Json, eventually, issue_certificate
+from import_lab.commands import (
+    KUBERNETES,
+    PROGRAMS,
+    Json,
+    eventually,
+    issue_certificate,
+)
 from kubernetes_bench import image, kubelet, peer
 from kubernetes_bench.cluster import ADDRESS, Cluster
 
