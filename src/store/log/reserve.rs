@@ -38,15 +38,17 @@ impl Reserve {
         let _ = (0..wanted).all(|number| allocate(&*self.disk, &self.path(number), self.segment_bytes));
     }
 
-    /// Reserves as much as the store uses, and at least one segment.
+    /// Reserves as much as the store uses, and at least one segment. A nearly full disk gets nothing back, because the
+    /// reserve is about to be needed.
     pub fn resize(&mut self, used_bytes: u64) {
         let segments = usize::try_from(used_bytes / self.segment_bytes.max(1)).unwrap_or(usize::MAX);
         let wanted = self.most.min(segments.max(1));
-        let before = self.wanted.replace(wanted);
-        if before == Some(wanted) {
+        let surplus = wanted..self.wanted.unwrap_or(self.most);
+        if self.wanted == Some(wanted) || (!surplus.is_empty() && self.is_disk_nearly_full()) {
             return;
         }
-        for number in wanted..before.unwrap_or(self.most) {
+        self.wanted = Some(wanted);
+        for number in surplus {
             let _ = self.disk.remove(&self.path(number));
         }
         self.fill();
@@ -59,6 +61,10 @@ impl Reserve {
             tracing::warn!(left, "the disk is full; the Raft log is using a reserved segment");
         }
         taken.is_some()
+    }
+
+    fn is_disk_nearly_full(&self) -> bool {
+        self.disk.free(&self.log).is_some_and(|free| free < self.most as u64 * self.segment_bytes)
     }
 
     fn path(&self, number: usize) -> PathBuf {
