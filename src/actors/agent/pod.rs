@@ -75,6 +75,7 @@ impl Actor for PodSupervisor {
             PodMessage::ShutDown(grace) => state.shut_down(grace),
             PodMessage::Panicked(reason) => return Err(reason.into()),
             PodMessage::Wake => state.woken(),
+            PodMessage::EndPostponement => state.end_postponement(),
             PodMessage::Flush => state.flush(),
             PodMessage::Written(result) => state.written(result),
         }

@@ -7,12 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, PodStatus};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use shoal_kube::resource::id;
+use shoal_model::Scope;
+use shoal_view::Objects;
+use shoal_world::tick;
 
 /// More starting pods than this are a burst. It is the number of containers that a node starts at once.
 const BURST_PODS: usize = 8;
 /// The longest time from the start of a pod's supervisor until a status is no longer postponed.
 const MAX_DELAY: Duration = Duration::from_secs(5);
+/// How long a postponed status may take to notice the cluster's first NetworkPolicy. Any status may wait this long.
+const POLICY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Counts the node's [`StartingPod`]s.
 #[derive(Clone, Default)]
@@ -43,6 +50,21 @@ impl StartingPod {
     pub(super) fn is_in_burst(&self) -> bool {
         self.count.weak_count() > BURST_PODS
     }
+}
+
+/// Nodes enforce NetworkPolicies with the addresses in the pods' statuses, so no status is postponed if one may exist.
+pub(super) fn has_policies(objects: &dyn Objects) -> bool {
+    !objects.list(&Scope::resource(id::NETWORK_POLICIES, None)).is_ok_and(|(policies, _)| policies.is_empty())
+}
+
+/// Returns after `limit`, or when the cluster has a NetworkPolicy.
+pub(super) async fn wait(objects: &dyn Objects, limit: Duration) {
+    let first_policy = async {
+        while !has_policies(objects) {
+            sleep_until(tick::deadline(POLICY_INTERVAL, POLICY_INTERVAL)).await;
+        }
+    };
+    let _ = timeout(limit, first_policy).await;
 }
 
 fn is_being_created(container: &ContainerStatus) -> bool {

@@ -9,7 +9,7 @@ use ractor::{ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::burst::StartingPod;
+use super::burst::{self, StartingPod};
 use super::context::{PodContext, PodServices};
 use super::message::{PodMessage, WriteFailure};
 use super::perform;
@@ -68,7 +68,7 @@ pub struct PodState {
     reporter: Reporter,
     /// `Some` while the status of a new pod may be postponed.
     starting: Option<StartingPod>,
-    /// Ends the postponement at its deadline.
+    /// The task that ends the postponement.
     postponement: Option<AbortHandle>,
     tasks: JoinSet<()>,
     /// Ends when the events before have been told: what happened later is told later.
@@ -363,6 +363,13 @@ impl PodState {
         self.reporter.due_now();
     }
 
+    /// The status must no longer wait for a burst of starts.
+    pub fn end_postponement(&mut self) {
+        self.starting = None;
+        self.postponement = None;
+        self.flush();
+    }
+
     /// A status write has ended.
     pub fn written(&mut self, result: Result<Option<Revision>, WriteFailure>) {
         match self.reporter.written(result, self.object.revision) {
@@ -497,10 +504,15 @@ impl PodState {
             return false;
         };
         if self.postponement.is_none() && starting.is_in_burst() {
+            if burst::has_policies(&*self.parts.objects) {
+                self.starting = None;
+                return false;
+            }
             let myself = self.myself.clone();
+            let objects = Arc::clone(&self.parts.objects);
             self.postponement = Some(self.spawn(async move {
-                tokio::time::sleep(left).await;
-                let _ = myself.cast(PodMessage::Flush);
+                burst::wait(&*objects, left).await;
+                let _ = myself.cast(PodMessage::EndPostponement);
             }));
         }
         self.postponement.is_some()
