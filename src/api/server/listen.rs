@@ -21,6 +21,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -141,10 +142,11 @@ impl Listeners {
             let routes = Arc::clone(&face.routes);
             tasks.spawn(quic::serve(incoming, Arc::clone(&service), routes, Arc::clone(&self.room), tasks.clone()));
         }
+        let has_moved = Arc::new(AtomicBool::new(false));
         let has_peers = tokio::select! {
             biased;
             () = face.routes.until_voter_with_peers() => true,
-            () = self.serve_connections(&face, &tasks, &shutdown) => false,
+            () = self.serve_connections(&face, &tasks, &shutdown, &has_moved) => false,
         };
         if has_peers {
             if let Err(error) = Threads::separate_api() {
@@ -153,7 +155,8 @@ impl Listeners {
             let tasks = tasks.clone();
             let serving = async move {
                 self.move_to_current_runtime();
-                self.serve_connections(&face, &tasks, &shutdown).await;
+                has_moved.store(true, Ordering::Relaxed);
+                self.serve_connections(&face, &tasks, &shutdown, &Arc::default()).await;
             };
             Threads::Api.run(Box::pin(serving)).await;
         }
@@ -165,12 +168,20 @@ impl Listeners {
     }
 
     /// Serves each new connection on the current runtime, until `shutdown`. Cancel-safe.
-    async fn serve_connections(&self, face: &Face, tasks: &TaskTracker, shutdown: &CancellationToken) {
+    /// `has_moved` is set when the listener has left this runtime.
+    async fn serve_connections(
+        &self,
+        face: &Face,
+        tasks: &TaskTracker,
+        shutdown: &CancellationToken,
+        has_moved: &Arc<AtomicBool>,
+    ) {
         while let Some((stream, address)) = self.accept(shutdown).await {
             let Some(place) = place(&self.room, address.ip()) else { continue };
             let face = face.clone();
+            let has_moved = Arc::clone(has_moved);
             tasks.spawn(async move {
-                face.connection(stream, address).await;
+                face.connection(stream, address, has_moved).await;
                 drop(place);
             });
         }
@@ -222,7 +233,7 @@ struct Face {
 }
 
 impl Face {
-    async fn connection(self, mut stream: TcpStream, address: SocketAddr) {
+    async fn connection(self, mut stream: TcpStream, address: SocketAddr, has_moved: Arc<AtomicBool>) {
         let _ = stream.set_nodelay(true);
         if let Err(error) = share::expect_reader(&stream, READS_WITHIN) {
             tracing::debug!(%address, %error, "failed to set TCP_USER_TIMEOUT on a client connection");
@@ -235,13 +246,19 @@ impl Face {
         };
         match self.routes.route(&client).await {
             // A connection that is passed on needs no room for TLS and HTTP.
-            Route::Here(until) => Box::pin(self.serve(stream, client, until)).await,
+            Route::Here(until) => Box::pin(self.serve(stream, client, until, has_moved)).await,
             Route::There(node, until) => pass::run(stream, node, until, self.service.stop.clone()).await,
             Route::Nowhere => tracing::debug!(client = %client.address, "no node that serves the API is reachable"),
         }
     }
 
-    async fn serve(self, stream: TcpStream, client: ConnectionOrigin, until: CancellationToken) {
+    async fn serve(
+        self,
+        stream: TcpStream,
+        client: ConnectionOrigin,
+        until: CancellationToken,
+        has_moved: Arc<AtomicBool>,
+    ) {
         let address = client.address;
         let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await {
             Ok(Ok(stream)) => stream,
@@ -257,7 +274,13 @@ impl Face {
         let stream = BatchedStream::new(stream, &executor);
         let builder = builder(executor.clone());
         let api = Arc::clone(&self.service);
+        let closing = until.child_token();
+        let go_away = closing.clone();
         let service = service_fn(move |request: Request<Incoming>| {
+            // client-go would use this connection indefinitely. Its open requests and watches continue.
+            if has_moved.load(Ordering::Relaxed) && request.version() == http::Version::HTTP_2 {
+                go_away.cancel();
+            }
             executor.announce(request.method(), request.uri());
             let (face, client) = (self.clone(), Arc::clone(&client));
             async move {
@@ -270,7 +293,7 @@ impl Face {
         let ended = async {
             tokio::select! {
                 ended = serving.as_mut() => ended,
-                () = until.cancelled() => {
+                () = closing.cancelled() => {
                     serving.as_mut().graceful_shutdown();
                     serving.await
                 }

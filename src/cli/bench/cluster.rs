@@ -93,7 +93,8 @@ impl ScaleCluster {
     pub async fn start_replicas(&mut self) -> Result<Session, Failure> {
         self.spawn(0)?;
         let (api, token) = until(async || {
-            let api = self.connect().await?;
+            let kubeconfig = std::fs::read_to_string(self.dir.join("n0").join(boot::ADMIN_KUBECONFIG))?;
+            let api = Session::from_text(&kubeconfig, &format!("https://{}:6443", address(0))).await?;
             // A replica that is still starting would put the level that workers need off by half a minute.
             let said = api.get(QUORUM, JSON).await?;
             if said.pointer("/featureLevel/cluster") != said.pointer("/featureLevel/release") {
@@ -114,13 +115,7 @@ impl ScaleCluster {
                 .ok_or_else(|| Failure::new("the cluster does not have three voters"))
         })
         .await?;
-        // A connection from before the first join stays on the voter's general threads.
-        self.connect().await
-    }
-
-    async fn connect(&self) -> Result<Session, Failure> {
-        let kubeconfig = std::fs::read_to_string(self.dir.join("n0").join(boot::ADMIN_KUBECONFIG))?;
-        Session::from_text(&kubeconfig, &format!("https://{}:6443", address(0))).await
+        Ok(api)
     }
 
     /// Starts `count` workers on `runtime`, and returns them once all are Ready.

@@ -389,6 +389,45 @@ fn voter_with_peers_serves_new_clients_while_its_general_threads_are_blocked() {
     });
 }
 
+/// A single node that gets a peer when the token is cancelled.
+struct Growing(CancellationToken);
+
+#[async_trait::async_trait]
+impl Routes for Growing {
+    async fn until_voter_with_peers(&self) {
+        self.0.cancelled().await;
+    }
+
+    fn here(&self) -> Option<CancellationToken> {
+        None
+    }
+
+    async fn route(&self, _: &ConnectionOrigin) -> Route {
+        Route::Here(CancellationToken::new())
+    }
+
+    fn redeem(&self, _: &Ticket) -> Option<ConnectionOrigin> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn http2_connection_from_before_the_first_peer_closes_after_its_next_response() {
+    let has_peer = CancellationToken::new();
+    let running = start_with(|_| Arc::new(Growing(has_peer.clone()))).await;
+    let io = TokioIo::new(running.connect(true, b"h2").await);
+    let (mut send, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
+    let connection = tokio::spawn(connection);
+    has_peer.cancel();
+    assert_eq!(running.get(true, true, "/api/v1/pods").await.0, 200);
+    let list = Request::get("https://localhost/api/v1/pods").body(Full::<bytes::Bytes>::default()).unwrap();
+    let list = send.send_request(list).await.unwrap();
+    assert_eq!(list.status().as_u16(), 200);
+    list.into_body().collect().await.unwrap();
+    assert!(tokio::time::timeout(Duration::from_mins(1), connection).await.is_ok());
+    drop(send);
+}
+
 /// Serves nothing itself.
 struct Passing(SocketAddr);
 
