@@ -5,6 +5,7 @@
 //! device, whose entries all follow from the peer's pod range (as flannel's do), so that nothing has to be agreed on. Each address
 //! family has a table and a device of its own, and travels between node addresses of that family.
 
+mod diff;
 pub mod paths;
 pub mod pod_mtu;
 
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 
 use shoal_model::{Cidr, CollectTree as _, IpFamily};
 
+use diff::{missing, unwanted};
 use pod_mtu::tunnel_mtu;
 
 /// Most peers that are led to; the cluster's size that the project measures. Further ones (by name) are refused.
@@ -386,29 +388,6 @@ fn sound(ground: &OverlaySettings, peer: &PeerRoute) -> Result<Admitted, Reason>
 fn overlapping<'a>(ranges: &BTreeMap<Cidr, &'a str>, range: Cidr) -> Option<&'a str> {
     let near = ranges.range(..=range).next_back().into_iter().chain(ranges.range(range..).next());
     near.into_iter().find(|(other, _)| other.overlaps(range)).map(|(_, node)| *node)
-}
-
-fn missing<K: Ord + Copy, V: PartialEq + Copy>(
-    found: &BTreeMap<K, V>,
-    wanted: &BTreeMap<K, V>,
-) -> impl Iterator<Item = (K, V)> {
-    left_join(wanted, found).filter(|(_, value, other)| *other != Some(*value)).map(|(key, value, _)| (key, value))
-}
-
-fn unwanted<K: Ord + Copy, V: Copy>(found: &BTreeMap<K, V>, wanted: &BTreeMap<K, V>) -> impl Iterator<Item = (K, V)> {
-    left_join(found, wanted).filter(|(_, _, other)| other.is_none()).map(|(key, value, _)| (key, value))
-}
-
-/// Each entry of `left` with the value of its key in `right`, in one pass over both.
-fn left_join<K: Ord + Copy, V: Copy>(
-    left: &BTreeMap<K, V>,
-    right: &BTreeMap<K, V>,
-) -> impl Iterator<Item = (K, V, Option<V>)> {
-    let mut right = right.iter().peekable();
-    left.iter().map(move |(key, value)| {
-        while right.next_if(|(other, _)| *other < key).is_some() {}
-        (*key, *value, right.next_if(|(other, _)| *other == key).map(|(_, value)| *value))
-    })
 }
 
 #[cfg(test)]
