@@ -30,7 +30,7 @@ pub struct Delta {
     steps: Box<[u8]>,
     size: usize,
     /// The decoded text while any reader holds it. Concurrent readers thus need one copy together.
-    decoded: Mutex<Weak<Bytes>>,
+    decoded: Mutex<Weak<Vec<u8>>>,
 }
 
 /// A range of the base, followed by bytes that the base lacks.
@@ -40,7 +40,7 @@ struct Step<'a> {
     literal: &'a [u8],
 }
 
-struct SharedText(Arc<Bytes>);
+struct SharedText(Arc<Vec<u8>>);
 
 impl Delta {
     /// Encodes `text` against the best of `bases`; `None` if none is similar enough.
@@ -82,27 +82,11 @@ impl Delta {
         let text = decoded.upgrade().unwrap_or_else(|| {
             let mut text = Vec::with_capacity(self.size);
             self.append_to(&mut text);
-            let text = Arc::new(Bytes::from(text));
+            let text = Arc::new(text);
             *decoded = Arc::downgrade(&text);
             text
         });
         Bytes::from_owner(SharedText(text))
-    }
-
-    /// Like [`Self::decode`], but shares `text` instead of copying it; `None` if the delta does not decode to `text`.
-    pub fn adopt(&self, text: &Bytes) -> Option<Bytes> {
-        let mut rest = &*self.steps;
-        let mut expected: &[u8] = text;
-        while let Some((step, after)) = Step::read(rest) {
-            let shared = self.base.get(step.start..step.start + step.length)?;
-            expected = expected.strip_prefix(shared)?.strip_prefix(step.literal)?;
-            rest = after;
-        }
-        expected.is_empty().then(|| {
-            let text = Arc::new(text.clone());
-            *self.decoded.lock() = Arc::downgrade(&text);
-            Bytes::from_owner(SharedText(text))
-        })
     }
 
     /// Appends the text to `out`.
@@ -241,17 +225,6 @@ mod tests {
     }
 
     #[test]
-    fn delta_adopts_only_its_own_text() {
-        let text = pod("b", "");
-        let delta = Delta::encode(&text, [pod("a", "")].iter()).unwrap();
-        for other in [pod("c", ""), text.slice(..text.len() - 1), Bytes::from(text.repeat(2))] {
-            assert!(delta.adopt(&other).is_none());
-        }
-        let held = delta.adopt(&text).unwrap();
-        assert_eq!([held.as_ptr(), delta.decode().as_ptr()], [text.as_ptr(); 2]);
-    }
-
-    #[test]
     fn delta_restores_randomly_edited_texts() {
         let base = pod("a", "");
         let mut encoded = 0;
@@ -266,7 +239,6 @@ mod tests {
             }
             if let Some(delta) = Delta::encode(&text, [&base].into_iter()) {
                 assert_eq!(delta.decode(), text, "seed {seed}");
-                assert!(delta.adopt(&Bytes::from(text)).is_some(), "seed {seed}");
                 encoded += 1;
             }
         }

@@ -74,12 +74,11 @@ impl Record {
         let json = Delta::encode(&self.value, similar.map(RecordHandle::base))?;
         let Self { created, modified, splice, .. } = *self;
         let facts = self.decoded.facts().clone();
+        let unpacked =
+            Arc::new(PackedRecord { key: self.key.clone(), created, modified, splice, json, facts }).unpack();
         // Checkpoints are written from the packed form, so a wrong delta would lose data.
-        let value = json.adopt(&self.value);
-        debug_assert!(value.is_some());
-        let packed = Arc::new(PackedRecord { key: self.key.clone(), created, modified, splice, json, facts });
-        let decoded = Decoded(FactSource::Packed(packed));
-        Some(Self { key: self.key.clone(), created, modified, value: value?, splice, decoded })
+        debug_assert_eq!(unpacked, *self);
+        (unpacked.value == self.value).then_some(unpacked)
     }
 }
 
