@@ -69,6 +69,7 @@ fn replay(disk: Arc<dyn Disk>, dir: &Path, size: LogSize, found: Vec<(PathBuf, u
     // One at a time: a log may be larger than memory should be.
     for (at, (path, sequence)) in found.into_iter().enumerate() {
         let segment = load(&*disk, path, sequence, noted)?;
+        // A larger last segment keeps its size: after a rollback on a full disk, the earlier release could not extend it.
         let min_bytes = if at + 1 == count { size.of_segment(sequence) } else { 0 };
         let mut entry = Segment { sequence, highest: None, bytes: min_bytes.max(segment.bytes.len() as u64) };
         let end = scan(&segment, at + 1 == count, &mut index, &mut entry)?;
@@ -99,10 +100,7 @@ fn replay(disk: Arc<dyn Disk>, dir: &Path, size: LogSize, found: Vec<(PathBuf, u
     };
     log.settle(&segment.bytes, last).map_err(|error| disk_error(&error))?;
     log.note_sync();
-    // On a full disk, the rest of the last segment is all that the log has.
-    if log.allocate_ahead() {
-        log.shorten_tail(size);
-    }
+    log.allocate_ahead();
     Ok(log)
 }
 
@@ -139,15 +137,6 @@ impl Log {
         self.tail.write_at(last, bytes.get(at(last)..at(self.offset)).unwrap_or_default())?;
         self.tail.sync()?;
         self.disk.sync_dir(&self.dir)
-    }
-
-    /// Returns the unused space of a larger last segment, as earlier releases allocated it. Only zeros are cut.
-    fn shorten_tail(&mut self, size: LogSize) {
-        let len = size.of_segment(self.header.sequence).max(self.offset);
-        if let Some(segment) = self.segments.last_mut().filter(|segment| segment.bytes > len) {
-            segment.bytes = len;
-            let _ = self.tail.set_len(len);
-        }
     }
 }
 

@@ -238,7 +238,7 @@ fn the_reserve_follows_the_size_of_the_store() {
 }
 
 #[test]
-fn a_larger_last_segment_is_shortened_unless_the_disk_is_full() {
+fn a_larger_last_segment_is_used_and_survives_a_rollback() {
     let larger = LogSize { segment_bytes: 4 * SIZE.segment_bytes, reserve_segments: 0 };
     for (entries, is_full) in [(2, false), (20, false), (20, true)] {
         let disk = SimDisk::new(1);
@@ -249,10 +249,8 @@ fn a_larger_last_segment_is_shortened_unless_the_disk_is_full() {
             disk.set_faults(Faults { capacity: larger.segment_bytes + 100, ..Faults::default() });
         }
         let mut log = open(&disk).unwrap();
-        let expected = if is_full { larger.segment_bytes } else { SIZE.segment_bytes.max(log.offset) };
-        assert_eq!(log.tail.len().unwrap(), expected);
         log.append(&[entry(entries)], 0).unwrap();
-        disk.set_faults(Faults::default());
+        assert_eq!(log.tail.len().unwrap(), larger.segment_bytes);
         disk.crash(&mut Rng::seed_from_u64(1));
         let rolled_back = Log::open(disk.boot(), Path::new(DIR), larger, 42).unwrap();
         assert_eq!(contents(&disk, &rolled_back), (0..=entries).collect::<Vec<_>>());
