@@ -187,7 +187,8 @@ impl AuthorityService {
         let works = |name: &Arc<str>| {
             view.members.get(&NodeId(name.clone())).is_some_and(|one| one.meta.role == GossipRole::Worker)
         };
-        let workers = snapshot.list(id::NODES, None).filter(|node| works(&node.key.name) || roles::is_worker(node));
+        let working = snapshot.list(id::NODES, None).map(|node| &**node).filter(|node| works(&node.key.name));
+        let workers = roles::workers(&snapshot).chain(working);
         self.with_replicas(workers.map(|node| (node.key.name.to_string(), NodeRole::Worker)).collect_tree(), since)
     }
 

@@ -1,4 +1,4 @@
-//! The difference between two tables, in linear time.
+//! The difference between two tables.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ pub fn missing<K: Ord + Copy, V: PartialEq + Copy>(
     found: &BTreeMap<K, V>,
     wanted: &BTreeMap<K, V>,
 ) -> impl Iterator<Item = (K, V)> {
-    left_join(wanted, found).filter(|(_, value, other)| *other != Some(*value)).map(|(key, value, _)| (key, value))
+    wanted.iter().filter(|(key, value)| found.get(*key) != Some(*value)).map(|(key, value)| (*key, *value))
 }
 
 /// The entries of `found` whose keys are not in `wanted`.
@@ -15,17 +15,5 @@ pub fn unwanted<K: Ord + Copy, V: Copy>(
     found: &BTreeMap<K, V>,
     wanted: &BTreeMap<K, V>,
 ) -> impl Iterator<Item = (K, V)> {
-    left_join(found, wanted).filter(|(_, _, other)| other.is_none()).map(|(key, value, _)| (key, value))
-}
-
-/// Each entry of `left` with the value of its key in `right`, in one pass over both.
-fn left_join<K: Ord + Copy, V: Copy>(
-    left: &BTreeMap<K, V>,
-    right: &BTreeMap<K, V>,
-) -> impl Iterator<Item = (K, V, Option<V>)> {
-    let mut right = right.iter().peekable();
-    left.iter().map(move |(key, value)| {
-        while right.next_if(|(other, _)| *other < key).is_some() {}
-        (*key, *value, right.next_if(|(other, _)| *other == key).map(|(_, value)| *value))
-    })
+    found.iter().filter(|(key, _)| !wanted.contains_key(*key)).map(|(key, value)| (*key, *value))
 }
