@@ -115,7 +115,7 @@ async fn measure(
     let joined = counts()?;
     figures.note(Figure::WorkersReady, &[joined.seconds_since(&before)]);
     figures.note(Figure::JoinCost, &joined.processor_seconds_since(&before));
-    let (reads, delays) = deploy(&api, flags.pods).await?;
+    let (reads, delays) = cluster::prioritize_client(Box::pin(deploy(&api, flags.pods))).await?;
     let deployed = counts()?;
     let (seconds, busy) = (deployed.seconds_since(&joined), deployed.processor_seconds_since(&joined));
     figures.note(Figure::PodsReady, &[seconds]);

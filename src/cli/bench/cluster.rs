@@ -242,10 +242,27 @@ pub fn prioritize_heartbeats() -> std::io::Result<()> {
         let name = std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
         let id = task.file_name().to_str().and_then(|id| id.parse::<nix::libc::id_t>().ok());
         let Some(id) = id.filter(|_| name.trim_end() == CONSENSUS_THREAD) else { continue };
-        // SAFETY: the call takes only integers.
-        if unsafe { nix::libc::setpriority(nix::libc::PRIO_PROCESS, id, CONSENSUS_NICE) } != 0 {
-            return Err(std::io::Error::last_os_error());
-        }
+        set_nice(id, CONSENSUS_NICE)?;
+    }
+    Ok(())
+}
+
+/// Runs the measuring `client` at the priority of the workers' heartbeats, which would otherwise delay it.
+pub async fn prioritize_client<T>(client: impl Future<Output = T>) -> T {
+    // SAFETY: the call takes only integers. It cannot fail for the calling thread.
+    let before = unsafe { nix::libc::getpriority(nix::libc::PRIO_PROCESS, 0) };
+    // `prioritize_heartbeats` has already reported a missing permission.
+    let _ = set_nice(0, CONSENSUS_NICE);
+    let output = client.await;
+    let _ = set_nice(0, before);
+    output
+}
+
+/// Thread 0 is the calling thread.
+fn set_nice(thread: nix::libc::id_t, nice: i32) -> std::io::Result<()> {
+    // SAFETY: the call takes only integers.
+    if unsafe { nix::libc::setpriority(nix::libc::PRIO_PROCESS, thread, nice) } != 0 {
+        return Err(std::io::Error::last_os_error());
     }
     Ok(())
 }
