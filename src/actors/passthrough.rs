@@ -247,12 +247,11 @@ impl Routes for PassThrough {
         self.tickets.redeem(ticket, Instant::now())
     }
 
-    async fn until_voter_with_peers(&self) {
+    async fn until_replica_with_peers(&self) {
         let mut view = self.mesh.view();
-        // A promotion changes the view too, because each node gossips its role.
         loop {
             let has_peers = view.borrow_and_update().is_larger_than(1);
-            if self.votes() && (has_peers || self.store.members().len() > 1) {
+            if !self.store.is_worker() && (has_peers || self.store.members().len() > 1) {
                 return;
             }
             if view.changed().await.is_err() {

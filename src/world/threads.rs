@@ -4,7 +4,7 @@
 //! a controller that occupies every other thread therefore cannot delay a heartbeat, so it costs
 //! neither the leader its term nor the node its membership.
 //!
-//! A voter with peers also serves their writes and watches. It calls [`Threads::separate_api`], so that its clients do
+//! A replica with peers also serves their writes and watches. It calls [`Threads::separate_api`], so that its clients do
 //! not wait in the run queue of that work. The kernel shares the CPU among the runtimes, so none of them starves.
 //!
 //! Outside a [`NodeRuntime`], as in the simulator and in most tests, there is only one runtime and
@@ -51,7 +51,7 @@ struct Handles {
     counts: [Arc<AtomicUsize>; 3],
 }
 
-/// The nice value of the consensus threads of a voter with peers: three times the CPU share of another thread.
+/// The nice value of the consensus threads of a replica with peers: three times the CPU share of another thread.
 const CONSENSUS_NICE: i32 = -5;
 
 /// Idle timeout of the blocking pool. Jobs rotate among the threads, so with a longer timeout periodic jobs keep more

@@ -145,7 +145,7 @@ impl Listeners {
         let has_moved = Arc::new(AtomicBool::new(false));
         let has_peers = tokio::select! {
             biased;
-            () = face.routes.until_voter_with_peers() => true,
+            () = face.routes.until_replica_with_peers() => true,
             () = self.serve_connections(&face, &tasks, &shutdown, &has_moved) => false,
         };
         if has_peers {

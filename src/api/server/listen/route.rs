@@ -43,8 +43,8 @@ pub trait Routes: Send + Sync + 'static {
     /// The client that a ticket was given for; `None` where it is good for nothing, or no more.
     fn redeem(&self, ticket: &Ticket) -> Option<ConnectionOrigin>;
 
-    /// Completes when this node is a voter in a cluster of several nodes.
-    async fn until_voter_with_peers(&self) {
+    /// Completes when this node is a voter or standby in a cluster of several nodes.
+    async fn until_replica_with_peers(&self) {
         std::future::pending::<()>().await;
     }
 

@@ -358,7 +358,7 @@ struct Serving(CancellationToken);
 
 #[async_trait::async_trait]
 impl Routes for Serving {
-    async fn until_voter_with_peers(&self) {}
+    async fn until_replica_with_peers(&self) {}
 
     fn here(&self) -> Option<CancellationToken> {
         Some(self.0.clone())
@@ -375,7 +375,7 @@ impl Routes for Serving {
 }
 
 #[test]
-fn voter_with_peers_serves_new_clients_while_its_general_threads_are_blocked() {
+fn replica_with_peers_serves_new_clients_while_its_general_threads_are_blocked() {
     NodeRuntime::new().unwrap().block_on(async {
         let running = start_with(|api| Arc::new(Serving(api.service.stop.child_token()))).await;
         assert_eq!(running.get(true, false, "/api/v1/pods").await.0, 200);
@@ -394,7 +394,7 @@ struct Growing(CancellationToken);
 
 #[async_trait::async_trait]
 impl Routes for Growing {
-    async fn until_voter_with_peers(&self) {
+    async fn until_replica_with_peers(&self) {
         self.0.cancelled().await;
     }
 
