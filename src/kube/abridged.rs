@@ -17,11 +17,15 @@ const OMITTED_OF_CONTAINERS: &[&str] = &[
     "command",
     "env",
     "envFrom",
+    "imagePullPolicy",
     "lifecycle",
     "livenessProbe",
+    "ports",
     "readinessProbe",
     "securityContext",
     "startupProbe",
+    "terminationMessagePath",
+    "terminationMessagePolicy",
     "volumeMounts",
 ];
 
@@ -62,7 +66,10 @@ fn read_spec(reader: &mut Reader<'_>) -> Option<Value> {
 fn read_item(reader: &mut Reader<'_>, omitted: &[&str]) -> Option<Value> {
     reader.skip("{")?;
     let item = reader.object_with(|reader, name| {
-        if omitted.contains(&name) { reader.skip_nested().map(|()| None) } else { reader.value(LEVELS).map(Some) }
+        if !omitted.contains(&name) {
+            return reader.value(LEVELS).map(Some);
+        }
+        reader.value_text().filter(|text| *text != "null").map(|_| None)
     });
     item.map(Value::Object)
 }
@@ -81,7 +88,7 @@ mod tests {
         };
         let env = json!([{ "name": "]}\"", "value": "\\" }, { "name": "{[", "valueFrom": { "a": [1, null] } }]);
         let whole = pod(
-            json!({ "args": [], "env": env, "name": "c", "resources": { "claims": [] } }),
+            json!({ "args": [], "env": env, "imagePullPolicy": "Never", "name": "c", "resources": { "claims": [] } }),
             json!({ "name": "v", "secret": {} }),
         );
         let text = whole.to_string();
