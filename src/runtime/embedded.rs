@@ -328,7 +328,7 @@ impl ContainerRuntime for Embedded {
     }
 
     async fn user(&self, id: &ContainerId) -> Option<crate::ProcessUser> {
-        oci::user::of_spec(&self.prepared(id).ok()?.configuration().ok()?)
+        oci::user::of_spec(&self.prepared(id).ok()?.process_configuration().ok()?)
     }
 
     async fn start(&self, id: &ContainerId) -> Result<(), Error> {

@@ -14,7 +14,7 @@ use oci_spec::runtime::{
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use shoal_model::CollectTree as _;
+use shoal_model::SharedSort as _;
 
 /// System calls that every container may make. Some exist on one architecture only, and are ignored on others.
 const ALWAYS: &str = "
@@ -106,7 +106,10 @@ const NAMESPACES: i32 = libc::CLONE_NEWCGROUP
 pub fn default_profile(capabilities: &BTreeSet<String>) -> Result<LinuxSeccomp, OciSpecError> {
     let given = WITH_CAPABILITY.iter().filter(|(capability, _)| capabilities.contains(*capability));
     let allowed = std::iter::once(ALWAYS).chain(given.map(|(_, names)| *names));
-    let allowed: BTreeSet<&str> = allowed.flat_map(str::split_whitespace).collect_tree();
+    let mut allowed: Vec<&str> = allowed.flat_map(str::split_ascii_whitespace).collect();
+    // Nearly all names are in order already, so this needs about one comparison for each.
+    allowed.shared_sort_by(Ord::cmp);
+    allowed.dedup();
     let mut calls = vec![rule(allowed, ALLOW)];
     for (name, conditions) in BY_ARGUMENT {
         // One rule each: runtimes disagree about several conditions on one argument.

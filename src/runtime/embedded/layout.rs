@@ -194,6 +194,16 @@ impl Prepared {
         Ok(read(&self.directory.join("config.json"))?.unwrap_or_default())
     }
 
+    /// Its OCI spec with only the field `process`, which is a small part of the file.
+    pub(super) fn process_configuration(&self) -> Result<Value, Error> {
+        #[derive(serde::Deserialize)]
+        struct ProcessOnly {
+            process: Value,
+        }
+        let spec: Option<ProcessOnly> = read(&self.directory.join("config.json"))?;
+        Ok(serde_json::json!({ "process": spec.map(|spec| spec.process) }))
+    }
+
     /// What the shim wrote down last.
     pub(super) fn last_phase(&self) -> Phase {
         match read(&self.directory.join("state.json")) {
