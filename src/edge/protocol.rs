@@ -192,10 +192,8 @@ impl EdgeOptions {
 
 /// Sends one message.
 pub(crate) async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
-    let mut bytes = rmp_serde::to_vec_named(message).map_err(io::Error::other)?;
-    // One write, so that the receiver wakes once.
-    let length = checked_length(bytes.len())? as u32;
-    bytes.splice(..0, length.to_be_bytes());
+    let bytes = rmp_serde::to_vec_named(message).map_err(io::Error::other)?;
+    stream.write_u32(checked_length(bytes.len())? as u32).await?;
     stream.write_all(&bytes).await
 }
 
