@@ -6,7 +6,6 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_void;
-use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 
 use mimalloc::MiMalloc;
@@ -14,8 +13,10 @@ use shoal_world::memory::Collection;
 
 /// Every block of mimalloc is aligned to a word.
 const IMPLIED_ALIGNMENT: usize = size_of::<usize>();
-/// Smaller blocks are frequent and need mimalloc's speed. It gives each larger block a page of its own.
-const MEDIUM_BYTES: RangeInclusive<usize> = 1025..=(512 << 10);
+/// Smaller blocks are frequent and need mimalloc's speed.
+const MIN_MEDIUM_BYTES: usize = 1025;
+/// mimalloc gives each larger block a page of its own.
+const MAX_MEDIUM_BYTES: usize = 512 << 10;
 
 /// Whether medium blocks come from glibc. The first such block fixes the choice.
 static USES_GLIBC: OnceLock<bool> = OnceLock::new();
@@ -95,7 +96,7 @@ pub fn collect(collection: Collection) {
 
 #[inline]
 fn is_in_glibc(size: usize) -> bool {
-    MEDIUM_BYTES.contains(&size) && *USES_GLIBC.get_or_init(|| false)
+    matches!(size, MIN_MEDIUM_BYTES..=MAX_MEDIUM_BYTES) && *USES_GLIBC.get_or_init(|| false)
 }
 
 #[cfg(target_env = "gnu")]

@@ -172,7 +172,9 @@ impl ChangeLog {
         let key = ResourceRef { name: &change.name, ..*target }.key();
         let ObjectChange { uid, verb, user, manager, fields, has_more_fields, .. } = &change;
         let mut text = Vec::with_capacity(change.bytes());
-        let written = serde_json::to_writer(&mut text, &(&key, uid, verb, user, manager, fields, has_more_fields));
+        // A struct can be read from a list of its fields, which is shorter.
+        let parts = (&key.resource, &*key.namespace, &*key.name);
+        let written = serde_json::to_writer(&mut text, &(parts, uid, verb, user, manager, fields, has_more_fields));
         debug_assert!(written.is_ok(), "strings can always be written to memory");
         let entry = Entry {
             object: digest(&key),
