@@ -4,7 +4,8 @@
 Nodes with the hollow runtime run on loopback. The reference is the new cluster with a fixed set of objects. Clients then
 fill and delete namespaces, so the same objects remain. Events and the undo history are retained for one period of
 history too, Events for at least a minute. Their expiry is a write, and the last period begins with it.
-Memory is the resident size of the node process, which includes its code; the anonymous part is shown without a limit.
+The resident memory of a node process may be 1.5 times the reference. Most of it is code, so the growth of its anonymous
+part has a limit too.
 The exit code is 1 if a figure does not come back.
 """
 
@@ -44,6 +45,9 @@ GRACE_SECONDS = 120
 QUIET_SECONDS = 5
 # audit.log_max_size, times one more than audit.log_max_backups.
 AUDIT_LIMIT_MIB = 160
+# About half of what an idle node of a release build needs, with the code that it uses. The resident size itself is no fixed
+# reference: the kernel maps more or less unused code, depending on how the binary came into the page cache.
+ANONYMOUS_GROWTH_MIB = 24
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 
 
@@ -234,6 +238,7 @@ async def measure(binary: str, voter: Voter) -> Figures:
 def limits(fresh: Figures) -> Figures:
     return {
         "memory, MiB": 1.5 * fresh["memory, MiB"],
+        "anonymous memory, MiB": fresh["anonymous memory, MiB"] + ANONYMOUS_GROWTH_MIB,
         "disk without the audit log, MiB": 2 * fresh["disk without the audit log, MiB"],
         # Preallocated log segments are most of a new node's disk, and could hide a growing table. A new node has its
         # objects in the log, and a table keeps up to a few MiB of garbage and tickets.
