@@ -53,7 +53,8 @@ impl<'t> Reader<'t> {
                 self.skip_nested()?;
             }
             _ => {
-                self.at += self.rest().iter().take_while(|byte| !matches!(**byte, 0..=b' ' | b',' | b']' | b'}')).count();
+                self.at +=
+                    self.rest().iter().take_while(|byte| !matches!(**byte, 0..=b' ' | b',' | b']' | b'}')).count();
             }
         }
         self.text.get(start..self.at)
