@@ -124,13 +124,13 @@ impl ElectionTimer {
     }
 
     /// A log says what is committed with the next write. Where none comes it is noted by itself: a node that starts while
-    /// nobody leads then has all that it had. The only voter commits its whole log when it starts, so it saves that sync.
+    /// nobody leads then has all that it had.
     async fn settle(&self) {
         let mut applied = self.applied.subscribe();
         while applied.changed().await.is_ok() {
             // Asleep, it is not woken by each entry.
             sleep(SETTLE_AFTER).await;
-            if !applied.has_changed().unwrap_or(true) && !self.forward.consensus.is_only_voter() {
+            if !applied.has_changed().unwrap_or(true) {
                 self.forward.consensus.wire().log.settle().await;
             }
         }
