@@ -14,10 +14,6 @@ const SERIES_OVERHEAD_BYTES: usize = 320;
 const GROWTH: usize = 8;
 /// The hours to which series are shortened, step by step, while the table is too large.
 const SHORTENED_HOURS: [usize; 6] = [144, 96, 48, 24, 6, 1];
-/// A table with at least this many series is copied every [`COPY_INTERVAL_SLOTS`]. The series of short-lived pods are
-/// allocated among the objects of a burst and outlive them by days, so each few would keep a page of the heap resident.
-const MIN_COPIED_SERIES: usize = 500;
-const COPY_INTERVAL_SLOTS: u32 = 4;
 
 /// All series of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,10 +67,6 @@ impl HistoryTable {
             self.series.retain(|_, series| series.expire(slot));
         }
         self.reduce(slot, max_bytes);
-        if self.series.len() >= MIN_COPIED_SERIES && slot.is_multiple_of(COPY_INTERVAL_SLOTS) {
-            let adjacent = self.series.clone();
-            self.series = adjacent;
-        }
     }
 
     /// The memory that the table takes. Its file is smaller.
