@@ -186,9 +186,8 @@ async fn a_disk_that_fails_where_nobody_waits_for_it_ends_the_store() {
     let disk = SimDisk::new(9);
     let store = Store::open(small(Driver::Task), simulated(&disk, 9)).await.unwrap();
     store.commit(put("one", Expect::Any)).await.unwrap();
+    // What is committed is noted once nothing more is written.
     disk.set_faults(Faults { sync_fails: 1.0, ..Faults::default() });
-    // No caller waits for the write of the commit index.
-    store.inner.log.settle().await;
     let cause = tokio::time::timeout(Duration::from_mins(1), store.failed()).await;
     assert_eq!(cause, Ok(Error::Disk));
 }
