@@ -3,7 +3,6 @@
 //! Rooms: `context` its dependencies; `message` its messages; `state` its memory and turn; `perform` how an action is done, `volumes` one on a volume; `report` status, events and deletion.
 
 mod action_span;
-pub mod burst;
 mod certificates;
 mod claims;
 pub mod context;
@@ -75,7 +74,6 @@ impl Actor for PodSupervisor {
             PodMessage::ShutDown(grace) => state.shut_down(grace),
             PodMessage::Panicked(reason) => return Err(reason.into()),
             PodMessage::Wake => state.woken(),
-            PodMessage::EndPostponement => state.end_postponement(),
             PodMessage::Flush => state.flush(),
             PodMessage::Written(result) => state.written(result),
         }

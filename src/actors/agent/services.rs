@@ -167,7 +167,6 @@ impl AgentServices {
             tokens: self.tokens.clone(),
             puller: self.puller.clone(),
             starts: self.starts.clone(),
-            starting: Default::default(),
             deadlines: self.deadlines.clone(),
             shutdown: self.shutdown.clone(),
             storage: self.volume_services(),

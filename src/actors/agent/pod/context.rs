@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::burst::StartingPods;
 use crate::agent::fence::deadlines::FenceDeadlines;
 use crate::agent::images::ImageServices;
 use crate::agent::metrics::NodeMetrics;
@@ -41,7 +40,6 @@ pub struct PodServices {
     pub tokens: Arc<PodTokens>,
     pub puller: Arc<ImagePuller>,
     pub starts: Arc<Slots>,
-    pub starting: StartingPods,
     pub deadlines: Arc<FenceDeadlines>,
     pub shutdown: Arc<MachineShutdown>,
     pub storage: VolumeServices,

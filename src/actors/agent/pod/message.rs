@@ -66,8 +66,6 @@ pub enum PodMessage {
     Wake,
     /// The status may be written now.
     Flush,
-    /// The status must no longer wait for a burst of starts.
-    EndPostponement,
     /// A status write has ended: the revision it made, or whether the pod is gone.
     Written(Result<Option<Revision>, WriteFailure>),
 }

@@ -9,7 +9,6 @@ use ractor::{ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::burst::{self, StartingPod};
 use super::context::{PodContext, PodServices};
 use super::message::{PodMessage, WriteFailure};
 use super::perform;
@@ -66,10 +65,6 @@ pub struct PodState {
     addresses: Option<PodAddresses>,
     adopted_idle_sandbox: bool,
     reporter: Reporter,
-    /// `Some` while the status of a new pod may be postponed.
-    starting: Option<StartingPod>,
-    /// The task that ends the postponement.
-    postponement: Option<AbortHandle>,
     tasks: JoinSet<()>,
     /// Ends when the events before have been told: what happened later is told later.
     told: oneshot::Receiver<()>,
@@ -102,11 +97,8 @@ impl PodState {
         if start.parts.shutdown.has_begun() {
             observed.arrived_during_shutdown(&pod, now);
         }
-        let is_new = !start.sandbox && pod.status.as_ref().is_none_or(|status| status.start_time.is_none());
         Ok(Self {
             myself,
-            starting: is_new.then(|| start.parts.starting.add()),
-            postponement: None,
             reporter: Reporter::new(start.pod.revision, pod.status.clone()),
             parts: start.parts,
             object: start.pod,
@@ -363,13 +355,6 @@ impl PodState {
         self.reporter.due_now();
     }
 
-    /// The status must no longer wait for a burst of starts.
-    pub fn end_postponement(&mut self) {
-        self.starting = None;
-        self.postponement = None;
-        self.flush();
-    }
-
     /// A status write has ended.
     pub fn written(&mut self, result: Result<Option<Revision>, WriteFailure>) {
         match self.reporter.written(result, self.object.revision) {
@@ -488,40 +473,7 @@ impl PodState {
         });
     }
 
-    /// Returns whether the status waits for a burst of starts. If so, a turn at the deadline is scheduled.
-    fn postpone_status(&mut self) -> bool {
-        let Some(starting) = &self.starting else { return false };
-        // A container in its `postStart` hook is still reported as waiting, but its peers may need the pod's address.
-        let has_news = self.observed.ending_since.is_some()
-            || self.observed.start_wait.is_some()
-            || self.observed.containers.values().any(pod::observed::ContainerView::is_running);
-        let status = self.observed.reported.as_ref().filter(|_| !has_news);
-        let Some(left) = status.and_then(|status| starting.time_left(status)) else {
-            self.starting = None;
-            if let Some(timer) = self.postponement.take() {
-                timer.abort();
-            }
-            return false;
-        };
-        if self.postponement.is_none() && starting.is_in_burst() {
-            if burst::has_policies(&*self.parts.objects) {
-                self.starting = None;
-                return false;
-            }
-            let myself = self.myself.clone();
-            let objects = Arc::clone(&self.parts.objects);
-            self.postponement = Some(self.spawn(async move {
-                burst::wait(&*objects, left).await;
-                let _ = myself.cast(PodMessage::EndPostponement);
-            }));
-        }
-        self.postponement.is_some()
-    }
-
     fn report(&mut self) {
-        if self.postpone_status() {
-            return;
-        }
         let Some(status) = self.observed.reported.as_ref().filter(|_| !self.observed.orphaned) else { return };
         match self.reporter.want(status) {
             super::report::Want::Nothing => {}

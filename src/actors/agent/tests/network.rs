@@ -1,4 +1,4 @@
-//! The agent and the pod network: a CNI plugin that hangs, and the addresses that NetworkPolicies need.
+//! The agent with a pod network that hangs, as it does while a CNI plugin hangs.
 
 use async_trait::async_trait;
 use tokio::net::TcpStream;
@@ -49,28 +49,4 @@ async fn cni_del_that_hangs_delays_no_other_orphan() {
     bench.pass(60).await;
     assert_eq!(bench.running(), 0);
     assert_eq!(bench.parts.network.attached().await.unwrap(), ["uid-a"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn burst_reports_addresses_at_the_first_network_policy_or_the_deadline() {
-    for (policy_second, first_reported) in [(Some(0), 0), (Some(2), 2), (None, 4)] {
-        let mut bench = Bench::start().await;
-        bench.halt().await;
-        // Without a slot, no container is created.
-        bench.parts.starts = Arc::new(crate::agent::slots::Slots::new(0, Duration::ZERO));
-        bench.boot().await;
-        for index in 0..10 {
-            let name = format!("p{index}");
-            bench.api.put(key(&name), pod(&name, json!({}), json!({})));
-        }
-        for second in [0, 2, 4] {
-            if policy_second == Some(second) {
-                bench.api.put(ObjectKey::new(id::NETWORK_POLICIES, "other", "deny"), json!({ "metadata": {} }));
-            }
-            bench.pass(2).await;
-            let is_reported = bench.pod("p9").unwrap()["status"]["podIP"].is_string();
-            assert_eq!(is_reported, second >= first_reported, "{policy_second:?} {second}");
-        }
-        bench.halt().await;
-    }
 }
