@@ -108,7 +108,7 @@ class Profiled:
 @contextlib.asynccontextmanager
 async def profiled(binary: str) -> AsyncIterator[Profiled]:
     port = free_port()
-    with tempfile.TemporaryDirectory() as name, open(f"{name}/log", "wb") as log:
+    with tempfile.TemporaryDirectory() as name, (Path(name) / "log").open("wb") as log:
         directory = Path(name)
         data = directory / "node"
         callgrind = [
