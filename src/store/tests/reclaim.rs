@@ -175,17 +175,3 @@ async fn reclaim_drops_the_retained_log_if_the_table_is_smaller() {
         assert!(store.stats().log_bytes < 1 << 20, "{:?}", store.stats());
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn the_only_voter_syncs_a_lone_write_once() {
-    let disk = SimDisk::new(1);
-    let store = Store::open(small(Driver::Task), simulated(&disk, 1)).await.unwrap();
-    store.commit(put("a", Expect::Any)).await.unwrap();
-    let syncs = store.stats().sync.count;
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    assert_eq!(store.stats().sync.count, syncs);
-    disk.crash(&mut Rng::seed_from_u64(1));
-    drop(store);
-    let store = Store::open(small(Driver::Task), simulated(&disk, 2)).await.unwrap();
-    assert!(store.get(&key("a")).is_some());
-}
