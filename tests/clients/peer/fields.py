@@ -44,7 +44,8 @@ REWORDED = [("a qualified name must", "a valid label key must"), (r"(must be no 
 # No kube-controller-manager runs beside the kube-apiserver. These patches, by subresource, bring the stored object on both
 # servers to a state that the controllers of 1.36 leave unchanged (deployment, servicecidrs and nodelifecycle in pkg/controller).
 RECONCILED = {
-    "Deployment": [("", {"metadata": {"annotations": {"deployment.kubernetes.io/revision": "1"}}})],
+    # As by the controller. Otherwise the generation would depend on which of the two writes is first.
+    "Deployment": [("/status", {"metadata": {"annotations": {"deployment.kubernetes.io/revision": "1"}}})],
     "ServiceCIDR": [("", {"metadata": {"finalizers": ["networking.k8s.io/service-cidr-finalizer"]}})],
     "Node": [("/status", {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}), ("", {"spec": {"taints": None}})],
 }
