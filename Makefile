@@ -19,7 +19,7 @@ test: tools ## Run the tests; needs root for containers and network namespaces
 	scripts/tools browser
 	scripts/test
 
-bench: web ## Measure Shoal beside Kubernetes, then volumes and encryption; BENCH="NAME..." or BENCH=all selects others
+bench: web ## Measure Shoal beside Kubernetes, then large clusters, volumes and encryption; BENCH="NAME..." or BENCH=all selects others
 	scripts/bench $(BENCH)
 
 fuzz: ## Every fuzz target, for FUZZ_SECONDS (60) in all
