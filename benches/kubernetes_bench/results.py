@@ -35,12 +35,12 @@ class Row:
 
 def request_rows(prefix: str, encoding: str) -> list[Row]:
     return [
-        Row(f"{prefix}create_rate", f"Pod creates, {encoding}", "/s", 10, is_in_readme=True),
+        Row(f"{prefix}create_rate", f"Pod creates, {encoding}", "/s", 10, is_in_readme=not prefix),
         Row(f"{prefix}create_cpu", f"Server CPU per create, {encoding}", "µs", 15),
         Row(f"{prefix}create_total_cpu", f"The same until idle, {encoding}", "µs"),
         Row(f"{prefix}get_rate", f"Pod gets, {encoding}", "/s", 15),
         Row(f"{prefix}get_cpu", f"Server CPU per get, {encoding}", "µs"),
-        Row(f"{prefix}list_time", f"List of {{pods:,}} pods received, {encoding}", "ms", 50, is_in_readme=not prefix),
+        Row(f"{prefix}list_time", f"List of {{pods:,}} pods received, {encoding}", "ms", 50),
         Row(f"{prefix}list_decoded_time", f"List received and decoded, {encoding}", "ms", is_in_readme=not prefix),
         Row(f"{prefix}list_cpu", f"Server CPU per list, {encoding}", "ms"),
     ]
