@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures how soon `shoal sandbox --hollow` is ready, beside etcd with kube-apiserver. Needs root and micromamba.
+"""Measures how soon `shoal sandbox --hollow` is ready, beside etcd with kube-apiserver. Needs root, micromamba and Go.
 
     benches/sandbox_start.py SHOAL [ROUNDS]
 

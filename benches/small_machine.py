@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures a whole Shoal node beside a whole Kubernetes node, idle and with pods. Needs root and micromamba.
+"""Measures a whole Shoal node beside a whole Kubernetes node, idle and with pods. Needs root, micromamba and Go.
 
 Each side has a cgroup, a network and a disk of its own, and boots three times with its programs out of the page cache:
 
