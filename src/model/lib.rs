@@ -8,6 +8,7 @@ pub mod diagnosis;
 pub mod dns_config;
 pub mod explain;
 pub mod id;
+pub mod inline;
 pub mod intern;
 pub mod ip_family;
 pub mod json_text;

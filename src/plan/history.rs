@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::{owner, select};
 use shoal_kube::object::Object;
 use shoal_model::Timestamp;
+use shoal_model::inline::InlineText;
 
 /// The length of a slot, the finest resolution. Slots count from the Unix epoch, so those of all nodes line up.
 pub const SLOT_SECONDS: u32 = 30;
@@ -65,11 +66,11 @@ pub enum SeriesKind {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SeriesKey {
     pub kind: SeriesKind,
-    pub namespace: String,
+    pub namespace: InlineText<31>,
     /// For a workload, see [`workload_name`].
-    pub name: String,
+    pub name: InlineText<63>,
     /// The container, or the backend Service of an Ingress. Empty for a node.
-    pub part: String,
+    pub part: InlineText<23>,
 }
 
 impl SeriesKind {
@@ -78,7 +79,7 @@ impl SeriesKind {
 
 impl SeriesKey {
     pub fn new(kind: SeriesKind, namespace: &str, name: &str, part: &str) -> Self {
-        Self { kind, namespace: namespace.to_owned(), name: name.to_owned(), part: part.to_owned() }
+        Self { kind, namespace: namespace.into(), name: name.into(), part: part.into() }
     }
 }
 

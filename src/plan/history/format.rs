@@ -21,7 +21,7 @@ pub enum HistoryFileError {
 /// Appends the frame of one series.
 pub fn encode(key: &SeriesKey, series: &StoredSeries, out: &mut Vec<u8>) {
     let mut payload = vec![key.kind as u8];
-    for text in [&key.namespace, &key.name, &key.part] {
+    for text in [key.namespace.as_str(), &key.name, &key.part] {
         payload.extend((text.len() as u16).to_le_bytes());
         payload.extend(text.as_bytes());
     }

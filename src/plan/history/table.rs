@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::{BUSIEST_CPU, COLUMNS, KEPT_HOURS, Reading, SLOTS_PER_HOUR, SeriesKey, SeriesKind};
 use shoal_model::SharedSort as _;
+use shoal_model::inline::InlineList;
 
 /// An estimate of the map entry and the allocator's overhead for one series.
 const SERIES_OVERHEAD_BYTES: usize = 320;
@@ -23,10 +24,11 @@ pub struct HistoryTable {
     steady: (u32, u32),
 }
 
+/// The points of a series. Short-lived pods have the most series, and theirs need no allocation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredSeries {
-    pub slots: Vec<SlotPoint>,
-    pub hours: Vec<HourPoint>,
+    pub slots: InlineList<SlotPoint, 4>,
+    pub hours: InlineList<HourPoint, 1>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +118,7 @@ impl HistoryTable {
                     return;
                 }
                 let before = series.bytes(key);
-                series.hours.drain(..series.hours.len().saturating_sub(hours));
+                keep_last(&mut series.hours, hours);
                 series.hours.shrink_to_fit();
                 *excess = excess.saturating_sub(before.saturating_sub(series.bytes(key)));
             }
@@ -167,8 +169,8 @@ impl StoredSeries {
     fn expire(&mut self, slot: u32) -> bool {
         self.slots.retain(|point| slot.checked_sub(point.slot).is_some_and(|age| age < SLOTS_PER_HOUR));
         self.hours.retain(|point| (slot / SLOTS_PER_HOUR).checked_sub(point.hour).is_some_and(|age| age < KEPT_HOURS));
-        self.slots.shrink_to(self.slots.len().next_multiple_of(GROWTH));
-        self.hours.shrink_to(self.hours.len().next_multiple_of(GROWTH));
+        shrink(&mut self.slots);
+        shrink(&mut self.hours);
         !self.hours.is_empty()
     }
 
@@ -179,8 +181,7 @@ impl StoredSeries {
 
     fn bytes(&self, key: &SeriesKey) -> usize {
         let names = key.namespace.len() + key.name.len() + key.part.len();
-        let points = self.slots.capacity() * size_of::<SlotPoint>() + self.hours.capacity() * size_of::<HourPoint>();
-        SERIES_OVERHEAD_BYTES + names + points
+        SERIES_OVERHEAD_BYTES + names + list_bytes(&self.slots) + list_bytes(&self.hours)
     }
 }
 
@@ -210,10 +211,24 @@ impl Packed {
     }
 }
 
-fn push<T>(points: &mut Vec<T>, point: T, max: u32) {
-    points.drain(..(points.len() + 1).saturating_sub(max as usize));
+fn push<T, const N: usize>(points: &mut InlineList<T, N>, point: T, max: u32) {
+    keep_last(points, max as usize - 1);
     if points.len() == points.capacity() {
-        points.reserve_exact(GROWTH);
+        points.grow((points.len() + 1).next_multiple_of(GROWTH));
     }
     points.push(point);
+}
+
+fn keep_last<T, const N: usize>(points: &mut InlineList<T, N>, count: usize) {
+    points.drain(..points.len().saturating_sub(count));
+}
+
+fn shrink<T, const N: usize>(points: &mut InlineList<T, N>) {
+    if points.capacity() - points.len() >= GROWTH {
+        points.shrink_to_fit();
+    }
+}
+
+fn list_bytes<T, const N: usize>(points: &InlineList<T, N>) -> usize {
+    size_of::<T>() * if points.spilled() { points.capacity() } else { points.len() }
 }

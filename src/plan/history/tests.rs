@@ -89,6 +89,22 @@ fn history_keeps_an_hour_of_slots_and_a_week_of_means_and_peaks() {
 }
 
 #[test]
+fn history_of_a_short_lived_pod_has_no_allocation_and_long_names_stay_whole() {
+    let mut table = HistoryTable::default();
+    let pod = |name: &str| SeriesKey::new(SeriesKind::Pod, "default", name, "main");
+    for slot in START..START + 4 {
+        let names = ["backup-29012345-x7k2p", &"z".repeat(253)];
+        table.record(slot, names.map(|name| (pod(name), reading(1, 1))).into(), usize::MAX);
+    }
+    let (key, series) = table.series.first_key_value().unwrap();
+    assert_eq!([key.name.spilled(), series.slots.spilled(), series.hours.spilled()], [false; 3]);
+    let sent = serde_json::to_value(table.series.keys().last()).unwrap();
+    let expected = serde_json::json!({"kind": "Pod", "namespace": "default", "name": "z".repeat(253), "part": "main"});
+    assert_eq!(sent, expected);
+    assert_eq!(serde_json::from_value::<SeriesKey>(sent).unwrap(), pod(&"z".repeat(253)));
+}
+
+#[test]
 fn history_stays_within_its_limit_by_dropping_deleted_pods_first() {
     let mut table = HistoryTable::default();
     let pod = |slot: u32| SeriesKey::new(SeriesKind::Pod, "default", &format!("web-{slot}"), "main");

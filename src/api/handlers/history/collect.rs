@@ -63,8 +63,8 @@ impl HistorySource<'_> {
             };
             for excerpt in excerpts {
                 let key = &excerpt.key;
-                let parts = merged.entry((key.namespace.clone(), key.name.clone())).or_default();
-                add(parts.entry(key.part.clone()).or_default(), &node, &excerpt);
+                let parts = merged.entry((key.namespace.to_string(), key.name.to_string())).or_default();
+                add(parts.entry(key.part.to_string()).or_default(), &node, &excerpt);
             }
             if merged.len() > MAX_OBJECTS {
                 let remedy = "select a namespace, a name or a shorter range";
