@@ -6,18 +6,20 @@
 //! it is, in revisions: one that is so old that it may have been forgotten is refused, so that no message can be delayed long
 //! enough to be done twice.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hashbrown::HashTable;
 use rand::RngCore;
 use serde::{Deserialize, Serialize};
 
 use super::mvcc::Refusal;
 use shoal_fault::fault;
-use shoal_model::Revision;
+use shoal_model::inline::InlineText;
+use shoal_model::{ObjectKey, ResourceName, Revision};
 use shoal_world::entropy::Rng;
 
-/// A transaction is remembered for so many revisions after its own: what a table of 32,768 slots holds, about 1.8 MB.
+/// A transaction is remembered for so many revisions after its own: what a table of 32,768 slots holds, about 1.1 MB.
 pub const REMEMBERED: u64 = 28_672;
 
 /// What makes one transaction known again.
@@ -75,48 +77,107 @@ pub struct Done {
 #[derive(Debug, Default)]
 pub struct DedupTable {
     /// By revision.
-    done: VecDeque<Done>,
-    /// Where in `done`: the revision. Never iterated.
-    revisions: HashMap<Name, Revision>,
+    done: VecDeque<(Revision, Name)>,
+    /// The number of the first entry of `done`. Entries are numbered consecutively, and the numbers wrap around.
+    first_number: u32,
+    /// The numbers of the entries, by the hash of their names. Never iterated.
+    numbers: HashTable<u32>,
+    /// By revision.
+    refusals: VecDeque<(Revision, InlineRefusal)>,
+}
+
+/// A [`Refusal`] that holds no allocation of its request. A quiet cluster keeps it for days.
+#[derive(Debug)]
+enum InlineRefusal {
+    Conflict { resource: ResourceName, namespace: InlineText<31>, name: InlineText<63>, actual: Option<Revision> },
+    Other(Refusal),
+}
+
+impl InlineRefusal {
+    fn new(refusal: &Refusal) -> Self {
+        let Refusal::Conflict { key, actual } = refusal else { return Self::Other(refusal.clone()) };
+        let (namespace, name) = (InlineText::from_str(&key.namespace), InlineText::from_str(&key.name));
+        Self::Conflict { resource: key.resource.clone(), namespace, name, actual: *actual }
+    }
+
+    fn to_refusal(&self) -> Refusal {
+        match self {
+            Self::Conflict { resource, namespace, name, actual } => {
+                let (namespace, name) = (namespace.as_str().into(), name.as_str().into());
+                Refusal::Conflict { key: ObjectKey { resource: resource.clone(), namespace, name }, actual: *actual }
+            }
+            Self::Other(refusal) => refusal.clone(),
+        }
+    }
 }
 
 impl DedupTable {
     /// What an image holds, in order.
     pub fn from_image(done: &[Done]) -> Self {
-        let revisions = done.iter().map(|done| ((done.session, done.sequence), done.revision)).collect();
-        Self { done: done.iter().cloned().collect(), revisions }
+        let mut table = Self::default();
+        for done in done {
+            table.push(done.revision, (done.session, done.sequence), done.refusal.as_deref());
+        }
+        table
     }
 
     /// All of it, by revision.
     pub fn image(&self) -> Vec<Done> {
-        self.done.iter().cloned().collect()
+        let mut refusals = self.refusals.iter().peekable();
+        let entries = self.done.iter().map(|&(revision, (session, sequence))| {
+            let refusal = refusals.next_if(|(at, _)| *at == revision);
+            Done { revision, session, sequence, refusal: refusal.map(|(_, refusal)| Box::new(refusal.to_refusal())) }
+        });
+        entries.collect()
     }
 
     /// What must be answered at entry `now` without doing anything; `None` where it is to be done.
     #[fault("apply-repeats", before if let Some(revision) => return None)]
     pub fn answer(&mut self, ticket: &TxnId, now: Revision) -> Option<Result<Revision, Refusal>> {
         self.forget(now);
-        if let Some(revision) = self.revisions.get(&ticket.name()) {
-            let at = self.done.binary_search_by_key(revision, |done| done.revision).ok()?;
-            let refusal = self.done.get(at)?.refusal.as_deref();
-            return Some(refusal.map_or(Ok(*revision), |refusal| Err(refusal.clone())));
+        if let Some(revision) = self.revision_of(ticket.name()) {
+            let index = self.refusals.binary_search_by_key(&revision, |(at, _)| *at).ok();
+            let refusal = index.and_then(|index| self.refusals.get(index));
+            return Some(refusal.map_or(Ok(revision), |(_, refusal)| Err(refusal.to_refusal())));
         }
         (ticket.since.0 + REMEMBERED < now.0).then_some(Err(Refusal::Forgotten))
     }
 
     /// Remembers what entry `now` made of `ticket`.
     pub fn note(&mut self, ticket: &TxnId, now: Revision, refusal: Option<&Refusal>) {
-        let refusal = refusal.cloned().map(Box::new);
-        self.revisions.insert(ticket.name(), now);
-        self.done.push_back(Done { revision: now, session: ticket.session, sequence: ticket.sequence, refusal });
+        self.push(now, ticket.name(), refusal);
+    }
+
+    fn push(&mut self, revision: Revision, name: Name, refusal: Option<&Refusal>) {
+        let Self { done, first_number, numbers, refusals } = self;
+        let number = first_number.wrapping_add(done.len() as u32);
+        done.push_back((revision, name));
+        refusals.extend(refusal.map(|refusal| (revision, InlineRefusal::new(refusal))));
+        numbers.insert_unique(hash(name), number, |number| {
+            done.get(number.wrapping_sub(*first_number) as usize).map_or(0, |(_, name)| hash(*name))
+        });
+    }
+
+    fn revision_of(&self, name: Name) -> Option<Revision> {
+        let entry = |number: &u32| self.done.get(number.wrapping_sub(self.first_number) as usize);
+        let number = self.numbers.find(hash(name), |number| entry(number).is_some_and(|(_, other)| *other == name))?;
+        entry(number).map(|(revision, _)| *revision)
     }
 
     fn forget(&mut self, now: Revision) {
-        while self.done.front().is_some_and(|done| done.revision.0 + REMEMBERED <= now.0) {
-            let Some(done) = self.done.pop_front() else { return };
-            self.revisions.remove(&(done.session, done.sequence));
+        while let Some((revision, name)) = self.done.pop_front_if(|(revision, _)| revision.0 + REMEMBERED <= now.0) {
+            if let Ok(entry) = self.numbers.find_entry(hash(name), |number| *number == self.first_number) {
+                entry.remove();
+            }
+            self.first_number = self.first_number.wrapping_add(1);
+            self.refusals.pop_front_if(|(at, _)| *at == revision);
         }
     }
+}
+
+/// Nodes issue the tickets, so a client cannot cause collisions.
+fn hash((session, sequence): Name) -> u64 {
+    xxhash_rust::xxh3::xxh3_64_with_seed(&sequence.to_le_bytes(), session)
 }
 
 #[cfg(test)]
@@ -142,7 +203,7 @@ mod tests {
             assert_eq!(memory.answer(&ticket(1, 9), Revision(at)), Some(Err(Refusal::Forgotten)), "{at}");
         }
         assert_eq!(memory.answer(&ticket(3, 5 + REMEMBERED), Revision(11 + REMEMBERED)), None);
-        assert!(memory.image().is_empty() && memory.revisions.is_empty());
+        assert!(memory.image().is_empty() && memory.numbers.is_empty() && memory.refusals.is_empty());
     }
 
     #[test]
@@ -153,12 +214,33 @@ mod tests {
             memory.note(&ticket(at, at - 1), Revision(at), None);
         }
         let image = memory.image();
-        assert_eq!((image.len() as u64, memory.revisions.len() as u64), (REMEMBERED, REMEMBERED));
+        assert_eq!((image.len() as u64, memory.numbers.len() as u64), (REMEMBERED, REMEMBERED));
         let mut again = DedupTable::from_image(&image);
         for sequence in [1, 100, 101, 5000, REMEMBERED + 100] {
             let ask =
                 |memory: &mut DedupTable| memory.answer(&ticket(sequence, sequence - 1), Revision(REMEMBERED + 100));
             assert_eq!(ask(&mut memory), ask(&mut again), "{sequence}");
+        }
+    }
+
+    #[test]
+    fn conflicts_are_repeated_exactly_when_the_numbers_wrap_and_after_an_image() {
+        let outcome = |at: u64| {
+            let (resource, name) = (ResourceName::from("pods"), "p".repeat(at as usize % 254).into());
+            let key = ObjectKey { resource, namespace: "shop".into(), name };
+            if at % 3 == 1 { Err(Refusal::Conflict { key, actual: Some(Revision(at - 1)) }) } else { Ok(Revision(at)) }
+        };
+        let last = 2 * REMEMBERED;
+        let mut table = DedupTable { first_number: u32::MAX - 40_000, ..DedupTable::default() };
+        for at in 1..=last {
+            assert_eq!(table.answer(&ticket(at, at - 1), Revision(at)), None);
+            table.note(&ticket(at, at - 1), Revision(at), outcome(at).as_ref().err());
+        }
+        for mut table in [DedupTable::from_image(&table.image()), table] {
+            for at in 1..=last {
+                let expected = if at > REMEMBERED { outcome(at) } else { Err(Refusal::Forgotten) };
+                assert_eq!(table.answer(&ticket(at, at - 1), Revision(last)), Some(expected));
+            }
         }
     }
 }
