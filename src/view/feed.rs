@@ -132,6 +132,12 @@ impl Feed {
         waited
     }
 
+    /// Drops the changes that the store's history no longer has, unless a connected worker still needs them.
+    pub fn compact(&mut self) {
+        let copies = self.followers.values().filter_map(|follower| follower.revision);
+        self.index.compact(copies.fold(Revision(self.store.stats().compacted), Revision::min));
+    }
+
     fn wake_all(&mut self) {
         self.nodes_changed = false;
         self.followers.values().for_each(|one| one.wake.notify_one());

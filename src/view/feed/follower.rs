@@ -20,7 +20,7 @@ pub(super) struct FollowerState {
     /// Whether it takes the directory in place of other nodes' objects.
     pub takes_directory: bool,
     /// Of its copy, where it has one.
-    revision: Option<Revision>,
+    pub revision: Option<Revision>,
     own: BTreeMap<ObjectKey, OwnObject>,
     /// Whether `own` may have changed.
     touched: bool,

@@ -64,10 +64,20 @@ impl FeedIndex {
         let can_wait = |key: &ObjectKey| key.is(id::NODES) && self.shared.contains_key(key);
         let of = |key: &ObjectKey| if can_wait(key) { SharedChange::OnlyNodes } else { SharedChange::Objects };
         let changed = self.changes.range(before..).map(|(_, key)| of(key)).max().unwrap_or(SharedChange::Nothing);
-        let forgotten = self.changes.drain(..self.changes.len().saturating_sub(MAX_CHANGES)).next_back();
-        self.oldest = forgotten.map_or(self.oldest, |(revision, _)| revision);
+        self.drop_changes(self.changes.len().saturating_sub(MAX_CHANGES));
         self.revision = batch.revision;
         (changed, nodes)
+    }
+
+    /// Drops the changes up to and including `revision`.
+    pub fn compact(&mut self, revision: Revision) {
+        self.drop_changes(self.changes.partition_point(|(at, _)| *at <= revision));
+        self.changes.shrink_to(2 * self.changes.len());
+    }
+
+    fn drop_changes(&mut self, count: usize) {
+        let forgotten = self.changes.drain(..count).next_back();
+        self.oldest = forgotten.map_or(self.oldest, |(revision, _)| revision);
     }
 
     fn share(&mut self, Record { key, modified, .. }: &Record, value: Option<Vec<u8>>) {

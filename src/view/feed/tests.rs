@@ -213,6 +213,27 @@ fn node(nth: u8, ready: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
+async fn feed_drops_compacted_changes_once_its_workers_have_them() {
+    let store = open(&SimDisk::new(1), 1).await;
+    let (mut feed, mut watch) = Feed::open(store.clone()).unwrap();
+    let cursor = feed.join("n0", None);
+    let before = feed.next(&cursor, Revision(0)).unwrap().copy.revision;
+    write(&store, id::NODES, "n1", node(1, "True")).await;
+    feed.apply(&watch.poll().unwrap().unwrap());
+    store.compact(store.revision()).await.unwrap();
+
+    feed.compact();
+    let update = feed.next(&cursor, Revision(0)).unwrap().copy;
+    assert!(!update.whole && update.objects.contains_key(&ObjectKey::new(id::NODES, "", "n1")));
+
+    feed.compact();
+    for (after, is_whole) in [(update.revision, false), (before, true)] {
+        let returned = feed.join("n2", Some(after));
+        assert_eq!(feed.next(&returned, Revision(0)).unwrap().copy.whole, is_whole);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_workers_directory_is_that_of_the_replica_and_it_gets_no_node_but_its_own() {
     let (store, mut rng) = (open(&SimDisk::new(1), 1).await, Rng::seed_from_u64(1));
     let ((mut feed, mut watch), cache) = (Feed::open(store.clone()).unwrap(), crate::ObjectCache::default());

@@ -27,6 +27,7 @@ use shoal_world::task::spawn_blocking;
 
 /// How often is looked who the replicas are.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+const COMPACT_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the leader is asked while somebody follows: a standby would not notice otherwise that it is cut off.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 /// How long a worker whose copy is newer waits for this replica.
@@ -92,6 +93,7 @@ impl FeedServer {
         self.running.send_replace(Some(running.clone()));
         let mut confirming = std::pin::pin!(self.confirm(&running));
         let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut compaction = tokio::time::interval(COMPACT_INTERVAL);
         let mut nodes_due = Instant::now();
         loop {
             tokio::select! {
@@ -104,6 +106,7 @@ impl FeedServer {
                         nodes_due = Instant::now() + NODES_PAUSE * u32::try_from(feed.followers().len()).unwrap_or(0);
                     }
                 }
+                _ = compaction.tick() => running.feed.lock().compact(),
                 batch = changes.next() => {
                     let batch = batch?;
                     running.feed.lock().apply(&batch);
