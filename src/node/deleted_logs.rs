@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use shoal_model::inline::InlineText;
 pub use shoal_model::well_known::ALL_PODS;
 use shoal_model::{SharedSort as _, Timestamp};
 
@@ -46,6 +47,17 @@ pub struct DeletedPod {
     pub bytes: u64,
 }
 
+/// The part of a [`DeletedPod`] that its node keeps in memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DeletedPodSummary {
+    pub namespace: InlineText<31>,
+    pub namespace_uid: InlineText<39>,
+    pub name: InlineText<63>,
+    pub uid: InlineText<39>,
+    pub deleted_at: Timestamp,
+    pub bytes: u64,
+}
+
 /// A request of the API server to a node, after authorization for `namespace_uid` and `name`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -79,18 +91,18 @@ impl LogRetention {
     }
 
     /// Whether the pod's logs are too old, or too large on their own.
-    pub fn excludes(self, pod: &DeletedPod, now: Timestamp) -> bool {
+    pub fn excludes(self, pod: &DeletedPodSummary, now: Timestamp) -> bool {
         !self.is_enabled() || now.since(pod.deleted_at) >= self.keep || pod.bytes > self.max_bytes
     }
 
     /// The UIDs of the pods to drop. The namespace that uses the most space loses its oldest pod first, so that one
     /// namespace cannot displace the logs of the others.
-    pub fn surplus<'a>(self, pods: impl Iterator<Item = &'a DeletedPod>, now: Timestamp) -> Vec<String> {
+    pub fn surplus<'a>(self, pods: impl Iterator<Item = &'a DeletedPodSummary>, now: Timestamp) -> Vec<String> {
         // A minimum charge makes one budget limit both the bytes and the number of pods.
-        let charge = |pod: &DeletedPod| pod.bytes.max(self.max_bytes.div_ceil(MAX_PODS));
+        let charge = |pod: &DeletedPodSummary| pod.bytes.max(self.max_bytes.div_ceil(MAX_PODS));
         let (mut dropped, mut kept): (Vec<_>, Vec<_>) = pods.partition(|pod| self.excludes(pod, now));
         kept.shared_sort_by_key(|pod| Reverse(pod.deleted_at));
-        let mut namespaces: BTreeMap<&str, (u64, Vec<&DeletedPod>)> = BTreeMap::new();
+        let mut namespaces: BTreeMap<&str, (u64, Vec<&DeletedPodSummary>)> = BTreeMap::new();
         for pod in kept {
             let (bytes, pods) = namespaces.entry(&pod.namespace).or_default();
             *bytes += charge(pod);
@@ -107,20 +119,31 @@ impl LogRetention {
             total -= charge(oldest);
             dropped.push(oldest);
         }
-        dropped.into_iter().map(|pod| pod.uid.clone()).collect()
+        dropped.into_iter().map(|pod| pod.uid.to_string()).collect()
     }
 }
 
 impl DeletedLogRequest {
     /// Whether the request names `pod`, apart from its label selector.
-    pub fn names(&self, pod: &DeletedPod) -> bool {
+    pub fn names(&self, pod: &DeletedPodSummary) -> bool {
         pod.namespace_uid == self.namespace_uid
-            && (self.name == pod.name || (self.name == ALL_PODS && self.read.is_none()))
-            && (self.uid.is_empty() || self.uid == pod.uid)
+            && (pod.name == self.name || (self.name == ALL_PODS && self.read.is_none()))
+            && (self.uid.is_empty() || pod.uid == self.uid)
     }
 }
 
 impl DeletedPod {
+    pub fn summary(&self) -> DeletedPodSummary {
+        DeletedPodSummary {
+            namespace: self.namespace.as_str().into(),
+            namespace_uid: self.namespace_uid.as_str().into(),
+            name: self.name.as_str().into(),
+            uid: self.uid.as_str().into(),
+            deleted_at: self.deleted_at,
+            bytes: self.bytes,
+        }
+    }
+
     /// The container and the instance that `read` selects.
     ///
     /// # Errors
@@ -148,9 +171,9 @@ mod tests {
 
     const RETENTION: LogRetention = LogRetention { keep: Duration::from_secs(100), max_bytes: 10 * MAX_PODS };
 
-    fn pod(uid: &str, namespace: &str, second: i64, bytes: u64) -> DeletedPod {
+    fn pod(uid: &str, namespace: &str, second: i64, bytes: u64) -> DeletedPodSummary {
         let deleted_at = Timestamp(second * 1_000_000);
-        DeletedPod { uid: uid.into(), namespace: namespace.into(), deleted_at, bytes, ..DeletedPod::default() }
+        DeletedPod { uid: uid.into(), namespace: namespace.into(), deleted_at, bytes, ..DeletedPod::default() }.summary()
     }
 
     #[test]
@@ -172,7 +195,7 @@ mod tests {
 
     #[test]
     fn deleted_logs_match_only_the_authorized_namespace_and_name() {
-        let pod = DeletedPod { namespace_uid: "n1".into(), name: "web".into(), ..pod("u", "a", 0, 0) };
+        let pod = DeletedPodSummary { namespace_uid: "n1".into(), name: "web".into(), ..pod("u", "a", 0, 0) };
         for (namespace_uid, name, uid, reads, expected) in [
             ("n1", "web", "", true, true),
             ("n2", "web", "u", true, false),

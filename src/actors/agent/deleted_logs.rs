@@ -95,8 +95,9 @@ pub async fn serve(
         LabelSelector::parse(&request.label_selector).map_err(|error| Status::bad_request(error.to_string()))?;
     let failed = |error: io::Error| Status::internal(format!("failed to read the logs of deleted pods: {error}"));
     let (wanted, listed) = (request.clone(), Arc::clone(&archive));
-    let pods = blocking(move || listed.list(now, &|pod| wanted.names(pod) && selector.matches(&pod.labels)));
+    let pods = blocking(move || listed.list(now, &|pod| wanted.names(pod)));
     let mut pods = pods.await.map_err(failed)?;
+    pods.retain(|pod| selector.matches(&pod.labels));
 
     let Some(read) = &request.read else {
         for pod in &mut pods {

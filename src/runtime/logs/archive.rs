@@ -9,7 +9,7 @@ pub mod source;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -21,7 +21,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use crate::container::name_of_pod;
 use crate::directory::{Access, Directory};
 use shoal_model::{SharedSort as _, Timestamp};
-use shoal_node::deleted_logs::{DeletedPod, LogRetention};
+use shoal_node::deleted_logs::{DeletedPod, DeletedPodSummary, LogRetention};
 
 /// The archive's entry in the data directory.
 pub const DIRECTORY: &str = "deleted-logs";
@@ -32,8 +32,8 @@ const POD_SHARE_DIVISOR: u64 = 4;
 const STARTS_WITHIN: Duration = Duration::from_hours(1);
 const PRIVATE: Access = Access { mode: 0o600, group: None };
 
-/// The records by pod UID.
-type Index = BTreeMap<String, DeletedPod>;
+/// One entry for each retained pod.
+type Index = Vec<DeletedPodSummary>;
 
 /// The retained logs of one node.
 #[derive(Debug)]
@@ -76,22 +76,27 @@ impl LogArchive {
             return Ok(());
         }
         // A restore can bring back a deleted pod with its UID.
-        index.remove(uid);
+        index.retain(|known| known.uid != uid);
         remove(&archive, uid)?;
         live_root.rename(live_name(&pod), &archive, uid)?;
         match self.seal(&archive, DeletedPod { deleted_at: now, ..pod }) {
-            Ok(pod) => index.insert(uid.to_owned(), pod),
+            Ok(pod) => index.push(pod.summary()),
             Err(error) => return remove(&archive, uid).and(Err(error)),
-        };
-        let surplus = self.retention.surplus(index.values(), now);
+        }
+        let surplus = self.retention.surplus(index.iter(), now);
         self.drop_pods(&mut index, &surplus)
     }
 
     /// The retained pods that `is_wanted` accepts, newest first.
-    pub fn list(&self, now: Timestamp, is_wanted: &dyn Fn(&DeletedPod) -> bool) -> io::Result<Vec<DeletedPod>> {
+    pub fn list(&self, now: Timestamp, is_wanted: &dyn Fn(&DeletedPodSummary) -> bool) -> io::Result<Vec<DeletedPod>> {
         let index = self.index(now)?;
-        let wanted = index.values().filter(|pod| !self.retention.excludes(pod, now) && is_wanted(pod));
-        let mut pods: Vec<_> = wanted.cloned().collect();
+        let wanted = index.iter().filter(|pod| !self.retention.excludes(pod, now) && is_wanted(pod));
+        let archive = self.open()?;
+        let mut pods: Vec<DeletedPod> = Vec::new();
+        for pod in wanted {
+            let record = archive.read(format!("{}.json", pod.uid), MAX_RECORD_BYTES)?;
+            pods.extend(record.and_then(|record| serde_json::from_slice(&record).ok()));
+        }
         pods.shared_sort_by_key(|pod| std::cmp::Reverse(pod.deleted_at));
         Ok(pods)
     }
@@ -104,14 +109,14 @@ impl LogArchive {
     /// Removes the logs that exceed the limits.
     pub fn prune(&self, now: Timestamp) -> io::Result<()> {
         let mut index = self.index(now)?;
-        let surplus = self.retention.surplus(index.values(), now);
+        let surplus = self.retention.surplus(index.iter(), now);
         self.drop_pods(&mut index, &surplus)
     }
 
     /// Removes all retained logs, and returns the number of their pods.
     pub fn clear(&self, now: Timestamp) -> io::Result<usize> {
         let mut index = self.index(now)?;
-        let all: Vec<String> = index.keys().cloned().collect();
+        let all: Vec<String> = index.iter().map(|pod| pod.uid.to_string()).collect();
         self.drop_pods(&mut index, &all).map(|()| all.len())
     }
 
@@ -160,16 +165,17 @@ impl LogArchive {
         for uid in entries.iter().filter_map(|entry| entry.strip_suffix(".json")) {
             let pod = read_record(&archive, &format!("{uid}.json"));
             let pod = pod.filter(|pod| pod.uid == uid && archive.enter(uid).is_ok());
-            index.extend(pod.map(|pod| (uid.to_owned(), pod)));
+            index.extend(pod.as_ref().map(DeletedPod::summary));
         }
+        let uids: BTreeSet<&str> = index.iter().map(|pod| pod.uid.as_str()).collect();
         let is_running = |pod: DeletedPod| {
             now.since(pod.deleted_at) < STARTS_WITHIN || self.live_root.join(live_name(&pod)).exists()
         };
         for entry in &entries {
             let is_needed = match entry.rsplit_once('.') {
                 Some((_, "live")) => read_record(&archive, entry).is_some_and(is_running),
-                Some((uid, "json")) => index.contains_key(uid),
-                _ => index.contains_key(entry),
+                Some((uid, "json")) => uids.contains(uid),
+                _ => uids.contains(entry.as_str()),
             };
             if !is_needed {
                 archive.remove(entry)?;
@@ -181,7 +187,7 @@ impl LogArchive {
     fn drop_pods(&self, index: &mut Index, uids: &[String]) -> io::Result<()> {
         for uid in uids {
             remove(&self.open()?, uid)?;
-            index.remove(uid);
+            index.retain(|known| known.uid != *uid);
         }
         Ok(())
     }
