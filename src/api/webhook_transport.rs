@@ -1,13 +1,11 @@
 //! The HTTPS transport of admission and conversion webhooks, with one cached client for each `clientConfig`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
-use parking_lot::Mutex;
 use serde::Deserialize;
 
 use crate::client::{
@@ -15,6 +13,7 @@ use crate::client::{
     TlsSettings,
 };
 use shoal_registry::webhook_client::{CallLimits, ClientConfig, WebhookError, WebhookTarget, WebhookTransport};
+use shoal_world::memory::ExpiringCache;
 
 /// Maximum number of cached clients. The least recently used one is evicted, which closes its connections.
 const MAX_CLIENTS: usize = 200;
@@ -24,15 +23,8 @@ const MAX_QUOTED_BYTES: usize = 2048;
 /// Calls webhooks over HTTPS.
 pub struct HttpsTransport {
     resolver: Arc<EndpointResolver>,
-    cache: Mutex<ClientCache>,
-}
-
-/// The key includes the path, so a webhook that hangs cannot use up the connections of another on the same server.
-#[derive(Default)]
-struct ClientCache {
-    /// Each client with the number of the call that last used it.
-    clients: BTreeMap<ClientConfig, (Arc<CachedClient>, u64)>,
-    calls: u64,
+    /// The key includes the path, so a webhook that hangs cannot use up the connections of another on the same server.
+    clients: Arc<ExpiringCache<ClientConfig, Arc<CachedClient>>>,
 }
 
 struct CachedClient {
@@ -49,7 +41,7 @@ struct StatusBody {
 
 impl HttpsTransport {
     pub fn new(resolver: Arc<EndpointResolver>) -> Self {
-        Self { resolver, cache: Mutex::default() }
+        Self { resolver, clients: ExpiringCache::new(MAX_CLIENTS) }
     }
 
     async fn call(&self, config: &ClientConfig, body: Bytes, limits: CallLimits) -> Result<Bytes, WebhookError> {
@@ -73,12 +65,12 @@ impl HttpsTransport {
     }
 
     fn client(&self, config: &ClientConfig) -> Result<Arc<CachedClient>, WebhookError> {
-        if let Some(client) = self.cache.lock().get(config) {
+        if let Some(client) = self.clients.get(config) {
             return Ok(client);
         }
         // Parsing a CA bundle takes a while, so the cache is not locked here.
         let client = Arc::new(self.new_client(config)?);
-        Ok(self.cache.lock().insert(config, client))
+        Ok(self.clients.get_or_insert(config.clone(), client))
     }
 
     fn new_client(&self, config: &ClientConfig) -> Result<CachedClient, WebhookError> {
@@ -113,25 +105,6 @@ impl WebhookTransport for HttpsTransport {
             Ok(_) | Err(ResolveError::ExternalName { .. }) => Ok(()),
             Err(error) => Err(WebhookError::Call { url: config.target.url(), cause: error.to_string() }),
         }
-    }
-}
-
-impl ClientCache {
-    fn get(&mut self, config: &ClientConfig) -> Option<Arc<CachedClient>> {
-        self.calls += 1;
-        let (client, last_used) = self.clients.get_mut(config)?;
-        *last_used = self.calls;
-        Some(Arc::clone(client))
-    }
-
-    /// Returns the client to use, which is another one if a concurrent call inserted it first.
-    fn insert(&mut self, config: &ClientConfig, client: Arc<CachedClient>) -> Arc<CachedClient> {
-        if self.clients.len() >= MAX_CLIENTS {
-            let oldest = self.clients.values().map(|(_, last_used)| *last_used).min();
-            self.clients.retain(|_, (_, last_used)| Some(*last_used) != oldest);
-        }
-        self.calls += 1;
-        Arc::clone(&self.clients.entry(config.clone()).or_insert((client, self.calls)).0)
     }
 }
 

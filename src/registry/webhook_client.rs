@@ -2,6 +2,7 @@
 //!
 //! This crate opens no socket. The API server installs a [`WebhookTransport`] in the registry's [`WebhookClient`].
 
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use shoal_kube::json::{at, text};
 const DEFAULT_PORT: u16 = 443;
 
 /// The address of a webhook.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WebhookTarget {
     /// An `https` URL without a query.
     Url(String),
@@ -30,6 +31,13 @@ pub struct ClientConfig {
     pub target: WebhookTarget,
     /// PEM. If it is empty, the system trust store is used.
     pub ca_bundle: Vec<u8>,
+}
+
+/// Omits the CA bundle, which can be large.
+impl Hash for ClientConfig {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.target.hash(state);
+    }
 }
 
 /// The limits of one call.

@@ -4,6 +4,8 @@
 //! would therefore keep its peak. One thread of the node process prompts the others to collect, and expires the entries
 //! of caches that have no timer of their own.
 
+mod expiring;
+
 use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +14,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+
+pub use self::expiring::ExpiringCache;
 
 /// The interval between two calls of [`Sweep::sweep`], and the longest one between two collections.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(20);

@@ -9,15 +9,14 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use parking_lot::Mutex;
 
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, ObjectKey, Revision, Scope};
 use shoal_store::{Record, Store};
+use shoal_world::memory::ExpiringCache;
 
 /// The label that names a slice's Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
-/// The cache is emptied when it has this many namespaces.
 const MAX_CACHED_NAMESPACES: usize = 256;
 
 /// Selects a TCP port of a Service.
@@ -66,7 +65,7 @@ pub enum MissingEndpoints {
 /// Finds the endpoints of Services. One resolver serves all clients of a node.
 pub struct EndpointResolver {
     store: Store,
-    namespaces: Mutex<BTreeMap<Arc<str>, Arc<SlicesByName>>>,
+    namespaces: Arc<ExpiringCache<Arc<str>, Arc<SlicesByName>>>,
 }
 
 type SlicesByName = BTreeMap<Arc<str>, Arc<DecodedSlice>>;
@@ -82,7 +81,7 @@ struct DecodedSlice {
 
 impl EndpointResolver {
     pub fn new(store: Store) -> Self {
-        Self { store, namespaces: Mutex::default() }
+        Self { store, namespaces: ExpiringCache::new(MAX_CACHED_NAMESPACES) }
     }
 
     /// The ready endpoints of a Service port, in a stable order. The result is never empty.
@@ -135,7 +134,7 @@ impl EndpointResolver {
     fn slices(&self, namespace: &str) -> Result<Arc<SlicesByName>, ResolveError> {
         let mut records = Vec::new();
         self.store.scan(&Scope::resource(id::ENDPOINT_SLICES, Some(namespace)), None, |record| records.push(record))?;
-        let cached = self.namespaces.lock().get(namespace).cloned().unwrap_or_default();
+        let cached = self.namespaces.get(namespace).unwrap_or_default();
         // A revision can write several slices, so the names are compared too.
         let versions = records.iter().map(|record| (&record.key.name, record.modified));
         if versions.eq(cached.iter().map(|(name, slice)| (name, slice.revision))) {
@@ -146,11 +145,7 @@ impl EndpointResolver {
             (Arc::clone(&record.key.name), unchanged.unwrap_or_else(|| Arc::new(DecodedSlice::of(record))))
         };
         let current = Arc::new(records.iter().map(decode).collect_tree::<SlicesByName>());
-        let mut namespaces = self.namespaces.lock();
-        if namespaces.len() >= MAX_CACHED_NAMESPACES {
-            namespaces.clear();
-        }
-        namespaces.insert(namespace.into(), Arc::clone(&current));
+        self.namespaces.insert(namespace.into(), Arc::clone(&current));
         Ok(current)
     }
 }

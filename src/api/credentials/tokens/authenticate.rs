@@ -1,6 +1,6 @@
 //! Verification of ServiceAccount tokens, for requests and for `TokenReview`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_registry::identity::Identity;
 use shoal_registry::{Registry, store_failure};
 use shoal_store::Record;
+use shoal_world::memory::ExpiringCache;
 
 /// Tokens whose signature was checked and is not checked again.
 const REMEMBERED_MAX: usize = 4096;
@@ -36,7 +37,7 @@ pub struct ServiceAccountTokens {
     /// Token Secrets that the garbage collector would not delete with their ServiceAccount, each with that account's
     /// key and last seen revision.
     pub(super) tracked_secrets: Mutex<BTreeMap<ObjectKey, (ObjectKey, Revision)>>,
-    remembered: Mutex<HashMap<Box<str>, Arc<Claims>>>,
+    remembered: Arc<ExpiringCache<Box<str>, Arc<Claims>>>,
 }
 
 /// A token that is believed.
@@ -50,7 +51,8 @@ pub struct Believed {
 impl ServiceAccountTokens {
     /// Tokens of the accounts in a registry.
     pub fn new(registry: Arc<Registry>) -> Self {
-        Self { keys: TokenKeys::default(), tracked_secrets: Mutex::default(), remembered: Mutex::default(), registry }
+        let remembered = ExpiringCache::new(REMEMBERED_MAX);
+        Self { keys: TokenKeys::default(), tracked_secrets: Mutex::default(), remembered, registry }
     }
 
     /// The registry that holds the accounts.
@@ -116,15 +118,11 @@ impl ServiceAccountTokens {
 
     /// What a token says, once its signature has been found to be the cluster's.
     fn claims(&self, token: &str) -> Result<Arc<Claims>, String> {
-        if let Some(known) = self.remembered.lock().get(token) {
-            return Ok(Arc::clone(known));
+        if let Some(known) = self.remembered.get(token) {
+            return Ok(known);
         }
         let claims = Arc::new(jwt::read(token, &self.keys.known(&self.registry))?);
-        let mut remembered = self.remembered.lock();
-        if remembered.len() >= REMEMBERED_MAX {
-            remembered.clear();
-        }
-        remembered.insert(token.into(), Arc::clone(&claims));
+        self.remembered.insert(token.into(), Arc::clone(&claims));
         Ok(claims)
     }
 
