@@ -48,7 +48,7 @@ pub struct DeletedPod {
 }
 
 /// The part of a [`DeletedPod`] that its node keeps in memory.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedPodSummary {
     pub namespace: InlineText<31>,
     pub namespace_uid: InlineText<39>,
