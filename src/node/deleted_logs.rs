@@ -173,7 +173,8 @@ mod tests {
 
     fn pod(uid: &str, namespace: &str, second: i64, bytes: u64) -> DeletedPodSummary {
         let deleted_at = Timestamp(second * 1_000_000);
-        DeletedPod { uid: uid.into(), namespace: namespace.into(), deleted_at, bytes, ..DeletedPod::default() }.summary()
+        DeletedPod { uid: uid.into(), namespace: namespace.into(), deleted_at, bytes, ..DeletedPod::default() }
+            .summary()
     }
 
     #[test]
