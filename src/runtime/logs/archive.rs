@@ -95,7 +95,7 @@ impl LogArchive {
         let mut pods: Vec<DeletedPod> = Vec::new();
         for pod in wanted {
             let record = archive.read(format!("{}.json", pod.uid), MAX_RECORD_BYTES)?;
-            pods.extend(record.and_then(|record| serde_json::from_slice(&record).ok()));
+            pods.extend(record.and_then(|record| parse_record(&record)));
         }
         pods.shared_sort_by_key(|pod| std::cmp::Reverse(pod.deleted_at));
         Ok(pods)
@@ -206,7 +206,11 @@ fn remove(archive: &Directory, uid: &str) -> io::Result<()> {
 }
 
 fn read_record(archive: &Directory, name: &str) -> Option<DeletedPod> {
-    serde_json::from_slice(&archive.read(name, MAX_RECORD_BYTES).ok()??).ok()
+    parse_record(&archive.read(name, MAX_RECORD_BYTES).ok()??)
+}
+
+fn parse_record(json: &[u8]) -> Option<DeletedPod> {
+    serde_json::from_slice(json).ok()
 }
 
 fn names(directory: &Directory) -> io::Result<Vec<String>> {
