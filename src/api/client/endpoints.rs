@@ -4,8 +4,10 @@
 //! ones, so it is as current as the replica and needs no background task.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -66,6 +68,7 @@ pub enum MissingEndpoints {
 pub struct EndpointResolver {
     store: Store,
     namespaces: Arc<ExpiringCache<Arc<str>, Arc<SlicesByName>>>,
+    created_clients: AtomicU64,
 }
 
 type SlicesByName = BTreeMap<Arc<str>, Arc<DecodedSlice>>;
@@ -81,7 +84,13 @@ struct DecodedSlice {
 
 impl EndpointResolver {
     pub fn new(store: Store) -> Self {
-        Self { store, namespaces: ExpiringCache::new(MAX_CACHED_NAMESPACES) }
+        Self { store, namespaces: ExpiringCache::new(MAX_CACHED_NAMESPACES), created_clients: AtomicU64::new(0) }
+    }
+
+    /// A pseudo-random start for a new client's round robin. A rarely called webhook gets a new client for each call.
+    pub(super) fn first_turn(&self) -> usize {
+        let number = self.created_clients.fetch_add(1, Ordering::Relaxed);
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(number) as usize
     }
 
     /// The ready endpoints of a Service port, in a stable order. The result is never empty.

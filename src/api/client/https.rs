@@ -116,7 +116,8 @@ impl HttpsClient {
             .http1_max_buf_size(MAX_HEAD_BYTES)
             .build(Connector(connector));
         let in_flight = Semaphore::new(MAX_IN_FLIGHT);
-        Ok(Self { destination, authority, resolver, pool, in_flight, next_endpoint: AtomicUsize::new(0) })
+        let next_endpoint = AtomicUsize::new(resolver.first_turn());
+        Ok(Self { destination, authority, resolver, pool, in_flight, next_endpoint })
     }
 
     /// Sends a request and reads the whole response, whatever its status. Only the path and query of the URI are used.

@@ -194,6 +194,19 @@ async fn client_follows_ready_endpoints_and_reuses_connections() {
 }
 
 #[tokio::test]
+async fn clients_of_a_single_call_reach_every_endpoint() {
+    let fixture = Fixture::new().await;
+    let first = TestServer::start(&fixture.ca.issue(NAME), None).await;
+    let second = TestServer::start(&fixture.ca.issue(NAME), None).await;
+    fixture.expose(&first).await;
+    fixture.put_slice("second", "hook", &second, true).await;
+    for _ in 0..16 {
+        fixture.client(service(443), fixture.ca.trusted()).send(post("/"), LIMITS).await.unwrap();
+    }
+    assert!(first.connections() > 0 && second.connections() > 0);
+}
+
+#[tokio::test]
 async fn client_verifies_the_ca_and_the_service_name() {
     let fixture = Fixture::new().await;
     let insecure = TlsSettings { trust: ServerTrust::Insecure, key_pair: None };
