@@ -96,14 +96,16 @@ enum InlineRefusal {
 impl InlineRefusal {
     fn new(refusal: &Refusal) -> Self {
         let Refusal::Conflict { key, actual } = refusal else { return Self::Other(refusal.clone()) };
-        let (namespace, name) = (InlineText::from_str(&key.namespace), InlineText::from_str(&key.name));
+        let namespace = InlineText::from_str(&key.namespace);
+        let name = InlineText::from_str(&key.name);
         Self::Conflict { resource: key.resource.clone(), namespace, name, actual: *actual }
     }
 
     fn to_refusal(&self) -> Refusal {
         match self {
             Self::Conflict { resource, namespace, name, actual } => {
-                let (namespace, name) = (namespace.as_str().into(), name.as_str().into());
+                let namespace = namespace.as_str().into();
+                let name = name.as_str().into();
                 Refusal::Conflict { key: ObjectKey { resource: resource.clone(), namespace, name }, actual: *actual }
             }
             Self::Other(refusal) => refusal.clone(),
@@ -172,6 +174,9 @@ impl DedupTable {
             self.first_number = self.first_number.wrapping_add(1);
             self.refusals.pop_front_if(|(at, _)| *at == revision);
         }
+        if self.refusals.len() < self.refusals.capacity() / 4 {
+            self.refusals.shrink_to(2 * self.refusals.len());
+        }
     }
 }
 
@@ -203,7 +208,7 @@ mod tests {
             assert_eq!(memory.answer(&ticket(1, 9), Revision(at)), Some(Err(Refusal::Forgotten)), "{at}");
         }
         assert_eq!(memory.answer(&ticket(3, 5 + REMEMBERED), Revision(11 + REMEMBERED)), None);
-        assert!(memory.image().is_empty() && memory.numbers.is_empty() && memory.refusals.is_empty());
+        assert!(memory.image().is_empty() && memory.numbers.is_empty() && memory.refusals.capacity() == 0);
     }
 
     #[test]
