@@ -145,6 +145,13 @@ pub fn node_profile(text: &str) -> Result<(LinuxSeccomp, Value), String> {
     if fields.get("architectures").is_none_or(|named| named.as_array().is_none_or(Vec::is_empty)) {
         fields.insert("architectures".to_owned(), json!(architectures(std::env::consts::ARCH)));
     }
+    // libseccomp always includes the native architecture, so a profile that names only x86 also works on arm64.
+    let native = json!(architectures(std::env::consts::ARCH).first());
+    if let Some(Value::Array(named)) = fields.get_mut("architectures")
+        && !named.contains(&native)
+    {
+        named.push(native);
+    }
     let known =
         LinuxSeccomp::deserialize(&profile).map_err(|error| format!("the seccomp profile is not valid: {error}"))?;
     filter::compile(&known)?;

@@ -190,6 +190,8 @@ pub(super) fn number(arch: Arch, name: &str) -> Option<u32> {
     let number = match arch {
         Arch::ScmpArchX86_64 => name.parse::<x86_64::Sysno>().ok()?.id(),
         Arch::ScmpArchX86 => name.parse::<x86::Sysno>().ok()?.id(),
+        // Profiles use the kernel's name, which the table lacks.
+        Arch::ScmpArchAarch64 if name == "newfstatat" => aarch64::Sysno::fstatat.id(),
         Arch::ScmpArchAarch64 => name.parse::<aarch64::Sysno>().ok()?.id(),
         Arch::ScmpArchArm => match ARM_ONLY.iter().find(|(known, _)| *known == name) {
             Some((_, number)) => return Some(*number),

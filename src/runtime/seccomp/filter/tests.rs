@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::seccomp::default_profile;
+use crate::seccomp::{architectures, default_profile, node_profile};
 
 const ALLOWED: u32 = libc::SECCOMP_RET_ALLOW;
 const EPERM: u32 = libc::SECCOMP_RET_ERRNO | 1;
@@ -61,6 +61,7 @@ fn arguments_and_capabilities_decide_where_the_profile_says_so() {
         for (name, argument, expect) in [
             ("read", 0, ALLOWED),
             ("execve", 0, ALLOWED),
+            ("newfstatat", 0, ALLOWED),
             ("ptrace", 0, ALLOWED),
             ("personality", 0, ALLOWED),
             ("personality", 8, ALLOWED),
@@ -102,6 +103,16 @@ fn every_architecture_has_its_own_numbers_and_strange_ones_end_the_process() {
     ] {
         assert_eq!(decide(&program, arch, call, 0), expect, "{arch:#x} {call}");
     }
+}
+
+#[test]
+fn localhost_profile_for_another_architecture_applies_to_the_native_one() {
+    let call = json!({ "names": ["read"], "action": "SCMP_ACT_ALLOW" });
+    let profile = json!({ "defaultAction": "SCMP_ACT_ERRNO", "architectures": ["SCMP_ARCH_X86"], "syscalls": [call] });
+    let program = compile(&node_profile(&profile.to_string()).unwrap().0).unwrap();
+    let native = architectures(std::env::consts::ARCH)[0];
+    assert_eq!(decide(&program, native as u32, number(native, "read").unwrap(), 0), ALLOWED);
+    assert_ne!(decide(&program, native as u32, number(native, "write").unwrap(), 0), ALLOWED);
 }
 
 #[test]
