@@ -12,10 +12,13 @@ use libcontainer::container::Container;
 use libcontainer::oci_spec::runtime::{LinuxCpu, LinuxMemory, LinuxResources};
 use libcontainer::syscall::syscall::create_syscall;
 
-use super::{MOUNT, directories, is_v2, prepare_cpuset};
+use super::{MOUNT, directories, has_controller, is_v2, prepare_cpuset};
 
 /// The hierarchies of cgroup v1 in which a container stays in the cgroup of its shim.
 pub(crate) const UNMANAGED: [&str; 2] = ["systemd", "unified"];
+
+const NO_MEMORY_CONTROLLER: &str = "it has a memory limit, and the kernel's memory controller is disabled; boot the \
+    node with cgroup_enable=memory (on a Raspberry Pi, add that to /boot/firmware/cmdline.txt)";
 
 /// The rules that `libcgroups` appends on cgroup v1: null, zero, full, tty, urandom and random; `mknod` of any device;
 /// console, terminals, ptmx and tun.
@@ -45,7 +48,12 @@ pub(crate) fn join(config: &CgroupConfig, resources: Option<&LinuxResources>) ->
         Some(values) => join_v1(&config.cgroup_path, &values).map_err(|error| error.to_string()),
         None => join_with_library(config, resources).map_err(|error| error.to_string()),
     };
-    joined.map_err(|error| format!("failed to set up the container's cgroup: {error}"))
+    joined.map_err(|error| {
+        // A Raspberry Pi boots without the controller by default.
+        let lacks_memory = resources.is_some_and(|limits| limits.memory().is_some()) && !has_controller("memory");
+        let cause = if lacks_memory { NO_MEMORY_CONTROLLER } else { error.as_str() };
+        format!("failed to set up the container's cgroup: {cause}")
+    })
 }
 
 fn join_with_library(
