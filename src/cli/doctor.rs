@@ -3,6 +3,7 @@
 mod encryption;
 mod finding;
 mod network;
+pub mod support;
 
 use std::fs;
 use std::io::Write as _;
@@ -54,7 +55,7 @@ pub fn run(flags: &DoctorFlags) -> Result<ExitCode, Failure> {
     // A running node holds the port that it needs.
     let runs = settings.data.exists() && NodeLock::acquire(&settings.data).is_err();
     let needs = preflight::NEEDS.iter().filter(|(name, _)| !(runs && *name == preflight::PORT));
-    let needs = needs.map(|(name, check)| (*name, found(check(&settings))));
+    let needs = needs.map(|(name, check)| (*name, found(check(&settings)))).chain(support::findings(&settings));
     let limits = LIMITS.iter().map(|(name, look)| (*name, look(&settings)));
     let ranges = ("address ranges", network::address_ranges(&settings, &sources));
     let runtime = (settings.runtime == RuntimeKind::Cri).then(|| ("CRI runtime", cri_runtime(&settings)));

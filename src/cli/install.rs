@@ -25,6 +25,7 @@ use super::arguments::InstallFlags;
 use super::failure::Failure;
 use configuration::PlannedConfiguration;
 use layout::{InstallLayout, PACKAGED_BINARY, UNIT, read_if_exists, replace};
+use shoal_actors::settings::NodeSettings;
 use shoal_actors::upgrade::directory::{UpgradeDirectory, guard_pid};
 
 /// How long systemd may take to say whether the machine shuts down.
@@ -36,8 +37,16 @@ const OWN_BINARY: &str = "/proc/self/exe";
 pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
     let layout = InstallLayout::new(flags.units.as_deref(), "install")?;
     let is_on_host = layout.staging.is_none();
+    if flags.check {
+        let unit = read_if_exists(&layout.unit)?;
+        check_host(&configuration::node_settings(&flags.flags, unit.as_deref(), &layout)?, flags)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let old_unit = replaceable_unit(&layout.unit)?;
     let planned = configuration::plan(&flags.flags, old_unit.as_deref(), &layout)?;
+    if is_on_host {
+        check_host(&planned.node, flags)?;
+    }
     if shoal_model::version::is_quick_build() {
         eprintln!("warning: {}", crate::doctor::QUICK_BUILD);
     }
@@ -74,6 +83,20 @@ pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
         println!("to start the node or apply the changes, run `sudo systemctl restart {UNIT}`");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses a new node on an unsupported host. An existing node only gets a warning, so that it can always be upgraded. So
+/// does a node that is not started, because an image may be built on another kernel than it boots.
+fn check_host(node: &NodeSettings, flags: &InstallFlags) -> Result<(), Failure> {
+    match crate::doctor::support::check(node, flags.now) {
+        Ok(()) if flags.check => println!("this host can run a node"),
+        Ok(()) => {}
+        Err(failure) if (flags.now || flags.check) && !crate::up::joining::is_member(&node.data) => {
+            return Err(Failure::new(format!("{}. The node was not installed", failure.message())));
+        }
+        Err(failure) => eprintln!("warning: {}", crate::terminal::escape(&failure.message())),
+    }
+    Ok(())
 }
 
 /// The text of the installed unit, unless replacing it would lose an administrator's settings.

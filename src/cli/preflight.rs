@@ -14,6 +14,8 @@ pub type Need = (&'static str, fn(&NodeSettings) -> Result<(), Failure>);
 
 /// The need that a running node has met for itself.
 pub const PORT: &str = "port";
+/// The need that installing the .deb or .rpm meets.
+pub const NFTABLES: &str = "nftables";
 
 /// Everything without which no node runs; but for the first, only one that really runs containers needs it.
 pub const NEEDS: [Need; 7] = [
@@ -23,7 +25,7 @@ pub const NEEDS: [Need; 7] = [
     ("openat2", |_| directories_can_be_held()),
     ("overlay", |_| overlay_is_there()),
     ("cgroups", |_| cgroups_are_there(&std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())),
-    ("nftables", |_| nft_is_there()),
+    (NFTABLES, |_| nft_is_there()),
 ];
 
 /// Checks that the node can start here.
@@ -84,7 +86,7 @@ fn namespaces_are_there() -> Result<(), Failure> {
 
 fn directories_can_be_held() -> Result<(), Failure> {
     Directory::open(Path::new("/")).map(drop).map_err(|error| {
-        let advice = "mounting volumes requires openat2; use Linux 5.6 or newer";
+        let advice = "mounting volumes requires openat2; use Linux 5.10 or newer";
         Failure::new(format!("failed to open a directory ({error}): {advice}"))
     })
 }
@@ -119,7 +121,8 @@ fn cgroups_are_there(mounts: &str) -> Result<(), Failure> {
     ))
 }
 
-fn nft_is_there() -> Result<(), Failure> {
+/// Checks that `nft` is installed and can query the kernel.
+pub fn nft_is_there() -> Result<(), Failure> {
     match Command::new("nft").args(["list", "tables"]).stdout(Stdio::null()).stderr(Stdio::piped()).output() {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => Err(Failure::new(format!(

@@ -5,6 +5,7 @@ pub mod balancer;
 pub mod bridge;
 pub mod chain;
 pub mod firewall;
+pub mod host_probe;
 pub mod host_ranges;
 mod ipam;
 mod link;

@@ -303,8 +303,8 @@ pub async fn apply(text: &str) -> Result<(), Error> {
     let said = String::from_utf8_lossy(&output.stderr);
     let first = said.lines().next().unwrap_or("no reason given");
     Err(Error::System(format!(
-        "nftables rejected a change ({first}); check that `nft --version` is 1.0.6 or later, and that the kernel has \
-         CONFIG_NF_TABLES and CONFIG_NFT_NAT"
+        "nftables rejected a change ({first}); check that `nft --version` is 1.0.6 or later, and that the kernel is \
+         Linux 5.10 or later with the modules of nftables, such as nft_nat, nft_fib_inet, nft_numgen and nft_socket"
     )))
 }
 

@@ -89,6 +89,36 @@ fn install_moves_the_flags_of_an_older_unit_into_the_configuration() {
 }
 
 #[test]
+fn host_check_refuses_only_a_new_node_whose_rules_are_rejected() {
+    let top = tempfile::tempdir().unwrap();
+    let check = "install --check --units staged -- --data data";
+    let network = || run(Command::new("sh").args(["-ec", "nft list ruleset; ip -o link | cut -d: -f2"]));
+    let before = network();
+    assert!(shoal_in(top.path(), check).unwrap().contains("this host can run a node"));
+    assert_eq!(network(), before);
+    assert_eq!(fs::read_dir(top.path()).unwrap().count(), 0);
+
+    // `scripts/soak distributions` has the real program.
+    let nft = top.path().join("nft");
+    fs::write(&nft, "#!/bin/sh\n[ \"$1\" != -f ] && echo 'nftables v0.9.8 (E.D.S.)'\n").unwrap();
+    fs::set_permissions(&nft, fs::Permissions::from_mode(0o755)).unwrap();
+    let with_old_nft = |arguments: &str| {
+        Command::new(SHOAL).current_dir(top.path()).env("PATH", top.path()).args(arguments.split(' ')).output().unwrap()
+    };
+    let refusal = "this host is unsupported: nft 0.9.8 rejects the node's rules. Upgrade";
+    for arguments in [check, "doctor --data data"] {
+        let output = outcome(&with_old_nft(arguments)).unwrap_err();
+        assert!(output.contains(refusal), "{arguments}: {output}");
+    }
+    outcome(&with_old_nft(&format!("{check} --runtime hollow"))).unwrap();
+
+    fs::create_dir_all(top.path().join("data/pki")).unwrap();
+    fs::write(top.path().join("data/pki/node.pem"), "").unwrap();
+    let upgrade = with_old_nft(check);
+    assert!(upgrade.status.success() && String::from_utf8_lossy(&upgrade.stderr).contains(refusal), "{upgrade:?}");
+}
+
+#[test]
 fn purge_asks_on_a_terminal_and_uninstall_keeps_foreign_files() {
     let top = tempfile::tempdir().unwrap();
     let (data, config) = (top.path().join("data"), top.path().join("etc/shoal/config.toml"));

@@ -52,6 +52,9 @@ pub struct InstallFlags {
     /// Also start or restart the service, and wait until the node is Ready
     #[arg(long)]
     pub now: bool,
+    /// Only check that this host can run the node; change nothing
+    #[arg(long, conflicts_with = "now")]
+    pub check: bool,
     /// Maximum time that --now waits
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = timeout)]
     pub timeout: Duration,

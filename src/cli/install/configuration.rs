@@ -102,6 +102,12 @@ impl UpRequest {
     }
 }
 
+/// The node's settings with `flags`. Unlike [`plan`], it does not read the token, whose file may be a pipe.
+pub fn node_settings(flags: &[String], unit: Option<&str>, layout: &InstallLayout) -> Result<NodeSettings, Failure> {
+    let request = UpRequest::parse(flags, &std::env::current_dir()?)?.over(UpRequest::of_unit(unit));
+    Ok(Settings::load(&request.sources(layout)?)?.node)
+}
+
 /// Validates `flags` on top of the installed unit and configuration, as `shoal up` would.
 pub fn plan(flags: &[String], unit: Option<&str>, layout: &InstallLayout) -> Result<PlannedConfiguration, Failure> {
     let mut request = UpRequest::parse(flags, &std::env::current_dir()?)?;

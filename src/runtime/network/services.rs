@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_node::net::Protocol;
-use shoal_node::net::frontends::{Backends, Changed, Frontend};
+use shoal_node::net::frontends::{Backends, Changed, Clients, Frontend};
 use shoal_node::net::hold::CLOSED_FOR;
 use shoal_world::task::spawn_blocking;
 
@@ -169,6 +169,18 @@ impl ServiceRules for KernelServices {
     async fn repair(&self) -> Result<bool, Error> {
         self.table.repair().await
     }
+}
+
+/// Writes the table with one Service that has session affinity and a source range. It leaves connections alone.
+pub(super) async fn write_sample(options: &ServiceOptions) -> Result<(), Error> {
+    let pods = options.cluster.primary();
+    let address = options.services.primary().network();
+    let frontend = Frontend { clients: Clients::Any, address, protocol: Protocol::Tcp, port: 80 };
+    let backends =
+        Backends { targets: vec![(pods.network(), 80)], sticky: Some(60), sources: vec![pods], ..Backends::default() };
+    let elements: Vec<Element> = render::elements(&frontend, &backends).into_iter().collect();
+    let table = KeptTable::new(options.table.clone(), render::frame(options));
+    table.change(&[], &elements, render::definitions(options, &frontend, &backends)).await
 }
 
 async fn forget(table: &str, gone: BTreeSet<RemovedBackend>) -> Result<(), Error> {

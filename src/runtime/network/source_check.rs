@@ -19,7 +19,7 @@ const FAMILY: &str = "bridge";
 /// The prerouting chain runs before the bridge learns the source MAC and before `br_netfilter`. A valid IP packet costs one
 /// lookup. Frames to 01:80:c2:00:00:0X skip that hook, but the bridge learns from them, so the input chain drops them.
 /// `ether type ip6` keeps neighbor discovery from passing unchecked behind a VLAN tag.
-const FRAME: &str = "  set links { type ifname; }
+pub(super) const FRAME: &str = "  set links { type ifname; }
   set sources4 { type ifname . ether_addr . ipv4_addr; }
   set sources6 { type ifname . ether_addr . ipv6_addr; }
   map discovery { type ifname : verdict; }
