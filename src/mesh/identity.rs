@@ -69,7 +69,7 @@ pub const AUTHORITY_LIFETIME: Duration = DAY.saturating_mul(3650);
 /// [`Certificate::issued`].
 pub const CLOCK_SKEW: Duration = Duration::from_mins(5);
 /// How long after its certificate's end a node of the cluster is given another one for the key that it had.
-pub const RETURNS_WITHIN: Duration = DAY.saturating_mul(90);
+pub const RETURNS_WITHIN: Duration = DAY.saturating_mul(366);
 /// What the user name of every node begins with (Kubernetes' node authorizer).
 pub const NODE_PREFIX: &str = "system:node:";
 /// The group of every node.

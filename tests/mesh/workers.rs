@@ -228,6 +228,22 @@ fn a_worker_whose_clock_is_a_year_off_says_so_and_is_back_once_it_is_set() {
 }
 
 #[test]
+fn worker_returns_after_the_cluster_was_off_for_months() {
+    let segment = Segment::new();
+    let mut a = Machine::found(&segment, "a", "hollow");
+    let mut w = Machine::worker(&segment, "w", "hollow", &a);
+    wait_until("its copy is on its disk", PATIENCE, || same(w.has_on_disk("kubeletVersion"), true));
+    w.kill_9();
+    a.kill_9();
+    for machine in [&mut a, &mut w] {
+        machine.set("SHOAL_TEST_CLOCK_DAYS", "300");
+        machine.up(&[]);
+    }
+    wait_until("it has a new certificate", PATIENCE, || same(w.whole_log().contains("recognized its key"), true));
+    wait_until("it follows", PATIENCE, || same(follows(&w)?, Some("a".into())));
+}
+
+#[test]
 fn a_worker_stays_barred_when_its_node_is_deleted() {
     let segment = Segment::new();
     let a = Machine::found(&segment, "a", "hollow");

@@ -7,11 +7,13 @@ use rcgen::{CertificateSigningRequestParams, KeyUsagePurpose, SanType};
 
 use super::issue::{Leaf, SignError, SigningAuthority, is_node_name};
 use super::request::parsed_request;
-use super::{Credential, Error, NODE_PREFIX, NODES_GROUP, RETURNS_WITHIN, inspect};
+use super::{Credential, DAY, Error, NODE_PREFIX, NODES_GROUP, inspect};
 use shoal_model::Timestamp;
 
 /// A usage that a request may have besides those that it must have.
 const ENCIPHERS: &str = "key encipherment";
+/// Every release retains the revocation of a removed node for at least this long.
+const MAX_CLIENT_LIFETIME: Duration = DAY.saturating_mul(90);
 
 /// The spec of a CertificateSigningRequest.
 #[derive(Debug, Clone)]
@@ -65,7 +67,7 @@ impl SigningAuthority {
         if !leaf.addresses.is_empty() {
             return Err(refused("IP subjectAltNames are not allowed"));
         }
-        let (leaf, lifetime) = (Leaf { api_only: true, ..leaf }, request.lifetime.min(RETURNS_WITHIN));
+        let (leaf, lifetime) = (Leaf { api_only: true, ..leaf }, request.lifetime.min(MAX_CLIENT_LIFETIME));
         self.sign_for(&leaf, &parsed.public_key, request.key_usages(), lifetime, now)
     }
 }

@@ -85,7 +85,7 @@ fn a_client_certificate_opens_the_api_until_its_node_is_removed_and_never_the_me
     let authority = one.identity.authority().unwrap();
     let credential = ask(NODE, CLIENT, &[], |request| authority.sign_kubelet_client(request, NOW)).unwrap();
     let told = first_certificate(&credential.certificate_pem).unwrap();
-    assert_eq!((told.node(), told.votes(), told.not_after), (None, false, NOW + RETURNS_WITHIN));
+    assert_eq!((told.node(), told.votes(), told.not_after), (None, false, NOW + DAY * 90));
     assert_eq!((told.leaf.common_name.as_str(), told.leaf.organization.as_str()), NODE);
 
     let (client, server) = showing(&one, &credential, ALPN);
