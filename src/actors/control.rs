@@ -71,6 +71,9 @@ const CRASH_PAUSE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// From this much on, a clock that goes back was set.
 const CLOCK_STEP: Duration = Duration::from_secs(5);
+/// The longest timer, which limits the delay after the clock was set forward. It exceeds the default tolerations, so that
+/// such a step does not expire their timers.
+const MAX_TIMER: Duration = Duration::from_mins(10);
 /// How often a round is planned again because an object in it turned out to be unreadable.
 const MAX_PUT_ASIDE: usize = 100;
 
@@ -525,7 +528,7 @@ impl State {
         }
         let Some(at) = due else { return };
         let shortest = if self.is_paused() { RESTORE_POLL_INTERVAL } else { Duration::ZERO };
-        let wait = at.since(self.control.world.clock.now()).max(shortest);
+        let wait = at.since(self.control.world.clock.now()).clamp(shortest, MAX_TIMER);
         if wait.is_zero() {
             let _ = myself.cast(Message::Tick);
         } else {

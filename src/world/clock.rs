@@ -1,5 +1,7 @@
 //! Wall-clock time.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use shoal_model::Timestamp;
 
 /// Tells the time of day.
@@ -23,19 +25,24 @@ impl Clock for SystemClock {
 /// Virtual time: an origin plus what the tokio clock has advanced, so that a paused runtime moves both together.
 #[derive(Debug)]
 pub struct VirtualClock {
-    origin: Timestamp,
+    origin_micros: AtomicI64,
     started: tokio::time::Instant,
 }
 
 impl VirtualClock {
     /// Starts at `origin`; call inside the runtime whose time it follows.
     pub fn starting_at(origin: Timestamp) -> Self {
-        Self { origin, started: tokio::time::Instant::now() }
+        Self { origin_micros: AtomicI64::new(origin.0), started: tokio::time::Instant::now() }
+    }
+
+    /// Sets the clock forward, or back if `seconds` is negative. Timers are not affected.
+    pub fn step(&self, seconds: i64) {
+        self.origin_micros.fetch_add(seconds.saturating_mul(1_000_000), Ordering::Relaxed);
     }
 }
 
 impl Clock for VirtualClock {
     fn now(&self) -> Timestamp {
-        self.origin + self.started.elapsed()
+        Timestamp(self.origin_micros.load(Ordering::Relaxed)) + self.started.elapsed()
     }
 }

@@ -22,6 +22,7 @@ pub mod test_clock;
 pub mod text_file;
 pub mod threads;
 pub mod tick;
+pub mod wall_timer;
 
 use std::sync::Arc;
 

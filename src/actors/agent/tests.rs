@@ -2,6 +2,7 @@
 
 mod admission;
 mod api;
+mod clock_step;
 mod ephemeral;
 mod fencing;
 mod final_phase;

@@ -1,6 +1,7 @@
 //! One controller against a small API whose writes come back late.
 
 mod bindings;
+mod clock_step;
 mod slow_reconcile;
 mod slow_webhooks;
 
@@ -135,6 +136,13 @@ async fn start() -> (Arc<LateApi>, Metrics, ActorRef<Message>) {
 }
 
 async fn start_with(controller: Arc<dyn Controller>) -> (Arc<LateApi>, Metrics, ActorRef<Message>) {
+    start_with_clock(controller, Arc::new(VirtualClock::starting_at(Timestamp(0)))).await
+}
+
+async fn start_with_clock(
+    controller: Arc<dyn Controller>,
+    clock: Arc<VirtualClock>,
+) -> (Arc<LateApi>, Metrics, ActorRef<Message>) {
     let cache = Arc::new(ObjectCache::default());
     let api = Arc::new(LateApi {
         cache: Arc::clone(&cache),
@@ -145,7 +153,7 @@ async fn start_with(controller: Arc<dyn Controller>) -> (Arc<LateApi>, Metrics, 
         newest: AtomicU64::new(0),
     });
     let world = World {
-        clock: Arc::new(VirtualClock::starting_at(Timestamp(0))),
+        clock,
         entropy: Arc::new(SeededEntropy::new(1)),
         disk: SimDisk::new(1).boot(),
         tasks: Default::default(),

@@ -10,6 +10,7 @@ use rand::Rng as _;
 use super::{Credential, Error, Identity, Lifetimes, LiveIdentity, NodeRequest, request, request_for};
 use shoal_model::{Backoff, Timestamp};
 use shoal_world::World;
+use shoal_world::wall_timer::WallTimer;
 
 /// How long to wait after a failure: this at first, twice as long each time, up to [`RETRY_MAX`].
 const RETRY_FIRST: Duration = Duration::from_secs(5);
@@ -17,7 +18,7 @@ const RETRY_FIRST: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_mins(10);
 /// Shortest time between two renewals, whatever seems due: a signer and a bundle may disagree for a while.
 const PAUSE: Duration = Duration::from_secs(10);
-/// Longest wait before the clock is looked at again: it may have been set, or the machine been asleep.
+/// Longest wait before the certificate is checked again, and saved if an earlier write failed.
 const LOOK_AGAIN: Duration = Duration::from_mins(10);
 
 /// Signs a node's request: the authority at hand, or the cluster through the mesh.
@@ -87,8 +88,12 @@ impl Renewal {
             let now = self.world.clock.now();
             let due = self.due(now, jitter);
             if due > now {
-                let nap = due.since(now).min(LOOK_AGAIN);
-                let _ = tokio::time::timeout(nap, changes.changed()).await;
+                let timer = WallTimer::after(due.since(now).min(LOOK_AGAIN), now);
+                tokio::select! {
+                    biased;
+                    _ = changes.changed() => {}
+                    () = timer.wait(&*self.world.clock) => {}
+                }
                 self.identity.lock().save_node();
                 continue;
             }

@@ -24,6 +24,7 @@ use shoal_plan::pod::start_permission::StartWait;
 use shoal_plan::pod::volumes::{MountedVolume, VolumeState};
 use shoal_plan::pod::{self, ActionOutcome, Observed, PodAction, PodEvent, Terminated};
 use shoal_runtime::{ContainerId, PodAddresses};
+use shoal_world::wall_timer::WallTimer;
 
 /// Bound on steps that only take notes, one after the other; more is a fault of the plan.
 const MAX_NOTES: usize = 64;
@@ -510,8 +511,15 @@ impl PodState {
         }
         let Some(at) = at else { return };
         let myself = self.myself.clone();
+        let clock = self.parts.clock.clone();
+        let is_stopping = self.observed.containers.values().any(|view| view.stop.is_some());
         let alarm = self.spawn(async move {
-            tokio::time::sleep(at.since(now)).await;
+            // A step of the clock expires the pod's tokens, but is no reason to shorten a grace period.
+            if is_stopping {
+                tokio::time::sleep(at.since(now)).await;
+            } else {
+                WallTimer::after(at.since(now), now).wait(&*clock).await;
+            }
             let _ = myself.cast(PodMessage::Wake);
         });
         self.alarm = Some((at, alarm));

@@ -24,6 +24,7 @@ use shoal_plan::cluster::backups::{REPOSITORY_CONFIG_MAP, REPOSITORY_SECRET};
 use shoal_plan::cluster::restore;
 use shoal_store::backup::{Head, chunks};
 use shoal_world::tick;
+use shoal_world::wall_timer::WallTimer;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The delays after the repository could not be opened.
@@ -42,7 +43,7 @@ struct RepositorySchedule<'a> {
     settings: BackupSettings,
     config: ClusterConfig,
     /// No attempt is made before this time.
-    next_attempt: Option<Instant>,
+    next_attempt: Option<WallTimer>,
     failures: u32,
     /// The last reported failure, and when it was reported.
     reported: Option<(String, Instant)>,
@@ -110,8 +111,9 @@ impl RepositorySchedule<'_> {
             }
         };
         // Retries must not postpone the next backup of the volumes that were saved.
-        let due = Instant::now() + self.settings.every.saturating_sub(self.writer.now().since(began));
-        self.next_attempt = self.next_attempt.map(|at| at.min(due));
+        let now = self.writer.now();
+        let until_due = self.settings.every.saturating_sub(now.since(began));
+        self.next_attempt = self.next_attempt.map(|timer| WallTimer::after(timer.time_left(now).min(until_due), now));
         let pruned = self.prune(repository.clone(), manifest).await;
         volume_coverage::record(&self.config, repository, &self.settings.repository).await;
         pruned.and(recorded)
@@ -122,7 +124,7 @@ impl RepositorySchedule<'_> {
         // A time in the future, after the clock was set back, must not suspend the schedule.
         let is_recent = |at: Timestamp| now.since(at).max(at.since(now)) < self.settings.every;
         !last.and_then(|last| Timestamp::parse(&last.time)).is_some_and(is_recent)
-            && self.next_attempt.is_none_or(|at| Instant::now() >= at)
+            && self.next_attempt.is_none_or(|timer| timer.time_left(now).is_zero())
             && self.writer.store().get(&restore::mark_key()).is_none()
             && self.writer.store().get(&ObjectKey::new(id::NAMESPACES, "", "default")).is_some()
     }
@@ -159,7 +161,8 @@ impl RepositorySchedule<'_> {
         self.failures = 0;
         self.reported = None;
         // The backup is not repeated even if it cannot be recorded.
-        self.next_attempt = Some(Instant::now() + self.settings.every.saturating_sub(self.writer.now().since(began)));
+        let now = self.writer.now();
+        self.next_attempt = Some(WallTimer::after(self.settings.every.saturating_sub(now.since(began)), now));
         let backup = BackupRecord {
             time: began.rfc3339(),
             node: self.writer.node(),
@@ -198,7 +201,8 @@ impl RepositorySchedule<'_> {
     async fn fail(&mut self, retry: Backoff, cause: &str) -> Result<(), Status> {
         let message = format!("failed to write a backup to {}: {cause}", self.settings.repository);
         let message: String = message.chars().take(MAX_MESSAGE).collect();
-        self.next_attempt = Some(Instant::now() + retry.delay(self.failures).min(self.settings.every));
+        self.next_attempt =
+            Some(WallTimer::after(retry.delay(self.failures).min(self.settings.every), self.writer.now()));
         self.failures = self.failures.saturating_add(1);
         if self.reported.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPORT_INTERVAL) {
             tracing::error!(error = %message, "scheduled backup failed");

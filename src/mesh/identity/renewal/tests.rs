@@ -88,3 +88,17 @@ async fn a_new_signing_authority_renews_at_once() {
     assert_ne!(renewal.live.issuer(), before);
     assert_eq!(renewal.live.issuer(), Some(renewal.live.bundle().signing()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn certificate_is_renewed_within_seconds_of_a_clock_step() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut renewal, signer) = renewal(&dir.path().join("pki"), 0);
+    let clock = Arc::new(VirtualClock::starting_at(NOW));
+    renewal.world.clock = clock.clone();
+    let mut running = Box::pin(renewal.run());
+    let _ = tokio::time::timeout(Duration::from_secs(5), &mut running).await;
+    assert_eq!(signer.asked.load(Ordering::Relaxed), 0);
+    clock.step(30 * 86_400);
+    let _ = tokio::time::timeout(shoal_world::wall_timer::CHECK_INTERVAL, &mut running).await;
+    assert_ne!(signer.asked.load(Ordering::Relaxed), 0);
+}
