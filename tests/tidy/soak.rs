@@ -112,7 +112,7 @@ fn soak_selects_groups_and_rejects_unknown_steps() {
     let repository = Repository::new(&[("vm-a", PASSING), ("vm-b", PASSING), ("vmware", PASSING)]);
     repository.succeed("scripts/soak vm");
     assert_eq!(repository.take_ran(), "vm-a vm-b");
-    for arguments in ["vm-a nothing", "--oldest", "--oldest soon", "--newest 5"] {
+    for arguments in ["vm-a nothing", "--oldest", "--oldest soon", "--newest 5", "--since", "--since nothing"] {
         assert_eq!(repository.run(&format!("scripts/soak {arguments}")).0, 2, "{arguments}");
     }
     assert_eq!(repository.take_ran(), "");
@@ -131,6 +131,33 @@ fn soak_oldest_runs_the_stalest_steps_that_fit() {
     repository.succeed("scripts/soak --oldest 60");
     assert_eq!(repository.take_ran(), "long");
     assert!(repository.succeed("scripts/soak --oldest 60").contains("No stale step"));
+}
+
+#[test]
+fn soak_since_runs_only_the_steps_without_a_recent_row() {
+    let repository = Repository::new(&["at", "before", "hopeless", "later", "untried"].map(|name| (name, PASSING)));
+    let [before, at, later] = [(); 3].map(|()| repository.commit());
+    let rows = [("at", &at, "-"), ("before", &before, "-"), ("hopeless", &at, "failed"), ("later", &later, "-")];
+    let rows = rows.map(|(step, commit, build)| format!("{step}\t{commit}\t{build}\t1\t2026-01-01\n"));
+    repository.write(PASSES, &format!("header\n{}", rows.concat()));
+    for (selection, expected) in [("at untried", "untried"), ("", "before"), ("", "")] {
+        let output = repository.succeed(&format!("scripts/soak --since {at} {selection}"));
+        assert_eq!(repository.take_ran(), expected);
+        assert_eq!(output.contains("hopeless is recorded as failed"), selection.is_empty(), "{output}");
+    }
+}
+
+#[test]
+fn soak_since_starts_no_run_that_would_not_count() {
+    let repository = Repository::new(&[("a", &format!(": \"${{SHOAL:?}}\"; {PASSING}"))]);
+    let old = repository.commit();
+    repository.commit();
+    repository.write("target/shoal", &format!("#!/bin/sh\necho 'shoal 1.0.0 (commit {old})'\n"));
+    for (preparation, reason) in [("true", "which lacks"), ("touch new", "uncommitted changes")] {
+        let (code, output) = repository.run(&format!("{preparation}; SHOAL=target/shoal scripts/soak --since HEAD"));
+        assert!(code == 1 && output.contains(reason), "{output}");
+    }
+    assert_eq!(repository.take_ran(), "");
 }
 
 #[test]
@@ -170,6 +197,15 @@ fn soak_passes_name_steps() {
         _ => false,
     };
     none(&passes.lines().skip(1).filter(|row| !is_valid(row)).map(str::to_owned).collect::<Vec<_>>());
+}
+
+#[test]
+fn soak_fuzz_targets_have_a_dictionary() {
+    let script = fs::read_to_string(root().join("fuzz/dictionary")).unwrap();
+    let patterns = script.lines().filter_map(|line| line.trim().split_once(')'));
+    let listed: Vec<_> = patterns.flat_map(|(pattern, _)| pattern.split(" | ")).collect();
+    let (_, targets) = shell(&root(), "basename -s .rs fuzz/src/bin/*.rs");
+    none(&targets.lines().filter(|target| !listed.contains(target)).map(str::to_owned).collect::<Vec<_>>());
 }
 
 #[test]
