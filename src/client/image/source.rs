@@ -136,11 +136,17 @@ fn read_magic(input: &mut dyn Read) -> io::Result<Vec<u8>> {
 
 /// The file has no name, so it also disappears if the process is killed.
 fn temporary_file() -> io::Result<File> {
-    tempfile::tempfile().map_err(explain_temporary_directory)
+    tempfile::tempfile_in(temporary_directory()).map_err(explain_temporary_directory)
+}
+
+/// Debian 13 and Fedora keep /tmp in memory, which an unpacked image can exhaust. A container may lack a writable /var/tmp.
+fn temporary_directory() -> PathBuf {
+    let has_choice = cfg!(target_os = "linux") && std::env::var_os("TMPDIR").is_none();
+    if has_choice && tempfile::tempfile_in("/var/tmp").is_ok() { "/var/tmp".into() } else { std::env::temp_dir() }
 }
 
 fn explain_temporary_directory(error: io::Error) -> io::Error {
-    let directory = std::env::temp_dir();
+    let directory = temporary_directory();
     io::Error::other(format!("cannot write to {} (TMPDIR selects another directory): {error}", directory.display()))
 }
 
