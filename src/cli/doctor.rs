@@ -38,7 +38,7 @@ type Look = (&'static str, fn(&NodeSettings) -> Finding);
 /// What does not keep a node from starting.
 const LIMITS: [Look; 9] = [
     ("nft version", |_| network::nft_version()),
-    ("cgroup limits", |_| controllers(&|name| cgroup::has_controller(name))),
+    ("cgroup limits", |_| cgroup_limits()),
     ("open files", |_| open_files(machine::open_files().1)),
     ("file watches", |_| watches(number("/proc/sys/fs/inotify/max_user_instances"))),
     ("names", |_| names(&MachineNames::of_machine().resolv_conf())),
@@ -97,6 +97,11 @@ pub fn warn(settings: &NodeSettings) {
     }
 }
 
+/// Whether the kernel has the cgroup controllers that resource limits need.
+pub fn cgroup_limits() -> Finding {
+    controllers(&|name| cgroup::has_controller(name))
+}
+
 fn cri_runtime(settings: &NodeSettings) -> Finding {
     // Building the options needs the async runtime.
     let diagnose = async { Ok(shoal_actors::node::boot::platform::cri_options(settings).diagnose().await?) };
@@ -119,7 +124,8 @@ fn controllers(has: &dyn Fn(&str) -> bool) -> Finding {
         return Finding::Good(format!("version {}", if cgroup::is_v2() { 2 } else { 1 }));
     }
     Finding::Limited(format!(
-        "limits are not enforced for {}: boot the kernel with cgroup_enable={}",
+        "the kernel has no cgroup controller for {}, so containers with such a limit fail to start: boot it with \
+         cgroup_enable={} (on a Raspberry Pi, add that to the line in /boot/firmware/cmdline.txt)",
         missing.join(", "),
         missing.join(",")
     ))

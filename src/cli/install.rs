@@ -88,6 +88,9 @@ pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
 /// Refuses a new node on an unsupported host. An existing node only gets a warning, so that it can always be upgraded. So
 /// does a node that is not started, because an image may be built on another kernel than it boots.
 fn check_host(node: &NodeSettings, flags: &InstallFlags) -> Result<(), Failure> {
+    if let crate::doctor::Finding::Limited(text) = crate::doctor::cgroup_limits() {
+        eprintln!("warning: {text}");
+    }
     match crate::doctor::support::check(node, flags.now) {
         Ok(()) if flags.check => println!("this host can run a node"),
         Ok(()) => {}
