@@ -3,7 +3,7 @@
 //!
 //! The run without crashes is copied at every second, once for each node. In the copy that node loses power, and the
 //! administrator repeats the command until it has its result. The seed chooses the cluster, the length of each outage,
-//! and the commands that are lost.
+//! and the commands that are lost. With an even seed, the cluster has two architectures.
 
 pub mod faults;
 mod machine;
@@ -14,12 +14,12 @@ use rand::{RngCore as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use crate::run::{Breach, TAIL};
-use machine::{CRASHING, ModelNode, UNHEALTHY};
+use machine::{CRASHING, ModelNode, OTHER_ARCHITECTURE, UNHEALTHY, build_for};
 use shoal_procedure::upgrade::node::{
     BinaryInfo, NodeActivity, ObservedCluster, ObservedNode, TestPodState, UpgradeCommand, UpgradeRole,
 };
 use shoal_procedure::upgrade::operation::{
-    Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase,
+    Checksum, HealthGate, OfferedBinary, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase,
 };
 use shoal_procedure::upgrade::planner::UpgradeAction;
 use shoal_procedure::upgrade::rules;
@@ -57,8 +57,15 @@ pub fn run(seed: u64) -> (Result<String, Breach>, String) {
     });
     let [old, new, crashing, unhealthy] = &binaries;
     let upgrade = |binary: &BinaryInfo| {
-        let sha256 = binary.sha256.clone();
-        UpgradeGoal::Upgrade(UpgradeOffer { sha256, size_bytes: 1, signature: None, uploaded_to: String::new() })
+        let other =
+            OfferedBinary { sha256: build_for(binary, OTHER_ARCHITECTURE).sha256, size_bytes: 1, signature: None };
+        UpgradeGoal::Upgrade(UpgradeOffer {
+            sha256: binary.sha256.clone(),
+            size_bytes: 1,
+            signature: None,
+            uploaded_to: String::new(),
+            other_architectures: [(OTHER_ARCHITECTURE.to_owned(), other)].into(),
+        })
     };
     let commands = [
         (upgrade(crashing), old),
@@ -91,12 +98,13 @@ impl<'a> ModelCluster<'a> {
             (UpgradeRole::Worker, 1 + rng.next_u64() % 2),
         ];
         let roles = counts.into_iter().flat_map(|(role, count)| (0..count).map(move |_| role));
+        let nodes = roles.zip(0_u64..).map(|(role, index)| {
+            let is_other = seed.is_multiple_of(2) && (seed / 4 + index).is_multiple_of(2);
+            ModelNode::new(format!("n{index}"), role, if is_other { OTHER_ARCHITECTURE } else { "amd64" }, installed)
+        });
         Self {
             now: 0,
-            nodes: roles
-                .enumerate()
-                .map(|(index, role)| ModelNode::new(format!("n{index}"), role, installed.clone()))
-                .collect(),
+            nodes: nodes.collect(),
             binaries,
             planted,
             rng,
@@ -244,7 +252,19 @@ impl<'a> ModelCluster<'a> {
         Ok(())
     }
 
-    fn deliver(&mut self, name: &str, command: UpgradeCommand) -> Result<(), String> {
+    fn deliver(&mut self, name: &str, mut command: UpgradeCommand) -> Result<(), String> {
+        if let UpgradeCommand::Prepare { offer, source, .. } = &mut command
+            && let Some(from) = self.nodes.iter().find(|node| source.as_ref() == Some(&node.name))
+            && let Some(to) = self.nodes.iter().find(|node| node.name == name)
+            && from.is_up(self.now)
+            && !from.serves(offer.checksum_for(to.architecture))
+        {
+            if from.name != offer.uploaded_to {
+                return Err(format!("INV-U4: {name} must fetch a binary that {} does not have", from.name));
+            }
+            // A restart has deleted the upload, so the node fails as it does without a source.
+            *source = None;
+        }
         let is_lost = self.rng.next_u64().is_multiple_of(10);
         let node = self.nodes.iter_mut().find(|node| node.name == name && node.is_up(self.now) && !is_lost);
         let Some(node) = node else { return Ok(()) };
@@ -280,7 +300,9 @@ impl<'a> ModelCluster<'a> {
 
     fn check_result(&self, operation: &UpgradeOperation, expected: &BinaryInfo) -> Result<(), String> {
         let name = operation.goal.name();
-        if let Some(node) = self.nodes.iter().find(|node| node.selected.current != *expected) {
+        if let Some(node) =
+            self.nodes.iter().find(|node| node.selected.current != build_for(expected, node.architecture))
+        {
             return Err(format!(
                 "INV-U4: after the {name}, {} has the {} binary",
                 node.name, node.selected.current.version

@@ -3,6 +3,8 @@
 //! The new release is the binary under test without its symbols. Bad releases are small C programs.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -140,7 +142,7 @@ fn upgrade_refuses_bad_input_before_any_restart() {
     let files = tempfile::tempdir().expect("a directory");
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
     let mut node = Machine::new(&segment, "a", "hollow");
-    node.set("SHOAL_UPGRADE_PUBLIC_KEYS", &STANDARD.encode([&b"Ed"[..], KEY_ID, key.public_key_raw()].concat()));
+    node.set("SHOAL_UPGRADE_PUBLIC_KEYS", &public_key(&key));
     node.up(&[]);
     node.wait_usable();
     let refused = |node: &Machine, arguments: &[&str], reason: &str| {
@@ -171,6 +173,7 @@ fn upgrade_refuses_bad_input_before_any_restart() {
     sign(&other, &key);
     refused(&node, &[text(&other)], "its trial run failed");
     refused(&node, &["--rollback"], "no node has a previous binary");
+    release_folder_is_verified(&node, &key, &foreign);
     assert!(!node.whole_log().contains(" on trial"));
 
     node.kubectl(&["create", "clusterrole", "paths", "--verb=get,post", "--non-resource-url=/shoal/*"]);
@@ -184,6 +187,43 @@ fn upgrade_refuses_bad_input_before_any_restart() {
     wait_until("the audit log has the checksum", PATIENCE, || {
         node.run("grep", &["-r", &start, text(&node.data.join("audit"))])
     });
+}
+
+/// `node` requires the signature of `key`. `foreign` is a binary for riscv64.
+fn release_folder_is_verified(node: &Machine, key: &rcgen::KeyPair, foreign: &Path) {
+    let files = tempfile::tempdir().expect("a directory");
+    let folder = files.path();
+    let architecture = wait_healthy(node)[0]["architecture"].as_str().expect("an architecture").to_owned();
+    let stem = format!("shoal_99.0.0_{architecture}");
+    let binary = fake_release(folder, "crashing", &[]);
+    let url = serve(node, folder);
+    let public_key = public_key(key);
+
+    refused(node, &[&url], "pass the URL of the folder");
+    publish(folder, "shoal_99.0.0_riscv64", foreign);
+    refused(node, &[&url], &format!("node a needs {stem}.tar.gz"));
+    publish(folder, &format!("shoal_0.1.0_{architecture}"), &binary);
+    refused(node, &[&url], "it has version 0.1.0, but node a runs");
+    publish(folder, &stem, foreign);
+    refused(node, &[&url], ".tar.gz is built for riscv64");
+    publish(folder, &stem, &binary);
+    refused(node, &[&url, "--dry-run"], "requires a signature");
+    refused(node, &[&url, "--public-key", &public_key], "failed to fetch SHA256SUMS.minisig");
+
+    let sums = folder.join("SHA256SUMS");
+    sign(&sums, key);
+    fs::rename(sign(&binary, key), folder.join(format!("{stem}.binary.minisig"))).expect("a rename");
+    publish(folder, &stem, &binary);
+    refused(node, &[&url, "--public-key", &public_key], "SHA256SUMS: its signature does not match");
+    refused(node, &[&url, "--sha256", &checksum(&binary)], "SHA256SUMS: its SHA-256 checksum is");
+    sign(&sums, key);
+    upgrade(node, &[&url, "--public-key", &public_key, "--dry-run"]).expect("a signed folder");
+    upgrade(node, &[text(folder), "--sha256", &checksum(&sums), "--dry-run"]).expect("a local folder");
+
+    fs::write(folder.join(format!("{stem}.tar.gz")), "tampered").expect("a file");
+    refused(node, &[&url], ".tar.gz does not match SHA256SUMS");
+    fs::write(&sums, vec![b'a'; 2 << 20]).expect("a file");
+    refused(node, &[&url], "it is larger than");
 }
 
 #[test]
@@ -322,7 +362,7 @@ fn new_release(directory: &Path) -> PathBuf {
     bounded(Command::new("strip").arg("-o").arg(&path).arg(SHOAL), PATIENCE).expect("strip is installed");
     // The binary under test may have no symbols.
     let mut file = fs::File::options().append(true).open(&path).expect("the copy");
-    std::io::Write::write_all(&mut file, b"new").expect("free space");
+    file.write_all(b"new").expect("free space");
     path
 }
 
@@ -331,6 +371,35 @@ fn fake_release(directory: &Path, name: &str, definitions: &[&str]) -> PathBuf {
     bounded(Command::new("cc").args(definitions).arg("-o").arg(&path).arg(FAKE_RELEASE), PATIENCE)
         .expect("cc is installed");
     path
+}
+
+/// Writes the tarball STEM.tar.gz with `binary`, and SHA256SUMS for the files of that stem.
+fn publish(folder: &Path, stem: &str, binary: &Path) {
+    let script = r#"cd "$0"; install -D "$2" "$1/bin/shoal"; tar -czf "$1.tar.gz" "$1"; sha256sum "$1".* >SHA256SUMS"#;
+    bounded(Command::new("sh").args(["-ec", script, text(folder), stem, text(binary)]), PATIENCE).expect("a tarball");
+}
+
+/// Serves the folder on the machine's loopback interface, and returns its URL.
+fn serve(machine: &Machine, folder: &Path) -> String {
+    let listener = machine.inside(|| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    let folder = text(folder).to_owned();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let head: String =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let response = match fs::read(format!("{folder}{}", head.split(' ').nth(1).unwrap_or_default())) {
+                Ok(body) => [&b"HTTP/1.0 200 OK\r\n\r\n"[..], &body].concat(),
+                Err(_) => b"HTTP/1.0 404 Not Found\r\n\r\n".to_vec(),
+            };
+            let _ = stream.write_all(&response);
+        }
+    });
+    url
+}
+
+fn public_key(key: &rcgen::KeyPair) -> String {
+    STANDARD.encode([&b"Ed"[..], KEY_ID, key.public_key_raw()].concat())
 }
 
 /// Writes FILE.minisig as `minisign -S` does: Ed25519 over the BLAKE2b-512 digest, and over that and the comment.

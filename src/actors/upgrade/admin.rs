@@ -51,7 +51,7 @@ impl UpgradeAdmin for UpgradeNode {
             ));
         }
         if offset == 0 {
-            self.prune(Some(sha256.clone())).await;
+            self.prune(self.register_upload(&sha256, &chunk)).await;
         }
         self.with_files(move |directory| directory.write_chunk(&sha256, offset, &chunk)).await.map_err(failed)
     }
@@ -133,9 +133,9 @@ fn propose(
     latest: Option<&UpgradeOperation>,
 ) -> Result<UpgradeOperation, Status> {
     let UpgradeRequest { mut goal, gate, user } = request;
-    if let UpgradeGoal::Upgrade(UpgradeOffer { uploaded_to, .. }) = &mut goal {
-        *uploaded_to = node.peers.mesh.me().to_string();
-        check_cluster(node, gate).map_err(|reason| refusal("upgrade", &reason))?;
+    if let UpgradeGoal::Upgrade(offer) = &mut goal {
+        offer.uploaded_to = node.peers.mesh.me().to_string();
+        check_cluster(node, offer, gate).map_err(|reason| refusal("upgrade", &reason))?;
     }
     // The time keeps IDs unique among nodes that outlive the record, as in a recovery.
     let now = node.world.clock.now();
@@ -149,8 +149,9 @@ fn find_same<'a>(latest: Option<&'a UpgradeOperation>, goal: &UpgradeGoal) -> Op
 }
 
 /// The conditions for an upgrade that do not depend on the nodes' reports.
-fn check_cluster(node: &UpgradeNode, gate: HealthGate) -> Result<(), String> {
-    if node.peers.store.level() < level::PROCEDURES {
+fn check_cluster(node: &UpgradeNode, offer: &UpgradeOffer, gate: HealthGate) -> Result<(), String> {
+    let required_level = if offer.other_architectures.is_empty() { level::PROCEDURES } else { level::RETURNING_NODES };
+    if node.peers.store.level() < required_level {
         return Err("the cluster's last upgrade is not finalized; run `shoal upgrade --finalize` first".to_owned());
     }
     let required = gate.longest_absence();

@@ -243,19 +243,20 @@ impl UpgradeDirectory {
     /// Deletes the binaries that are not `wanted`, running or selected.
     ///
     /// A gVisor pod keeps calling the path of the binary that started it, so the path becomes a link to the running one.
-    pub(super) fn prune(&self, wanted: Option<&Checksum>) -> io::Result<()> {
+    pub(super) fn prune(&self, wanted: &[Checksum]) -> io::Result<()> {
         if !self.0.exists() {
             return Ok(());
         }
         let own = std::env::current_exe()?;
         let selections = [self.trial()?, self.selected()?].into_iter().flatten();
         let selected = selections.flat_map(|one| [Some(one.current), one.previous]).flatten().map(|one| one.sha256);
-        let needed: Vec<Checksum> = selected.chain(wanted.cloned()).chain(verify::delivered_checksum()).collect();
+        let needed: Vec<Checksum> =
+            selected.chain(wanted.iter().cloned()).chain(verify::delivered_checksum()).collect();
         replace_with_link(&self.0.join(RUNNING), &own)?;
         let mut retired = Vec::new();
         for entry in fs::read_dir(&self.0)? {
             let path = entry?.path();
-            if path.to_string_lossy().ends_with(PARTIAL_SUFFIX) && wanted.is_none_or(|one| path != self.partial(one)) {
+            if path.to_string_lossy().ends_with(PARTIAL_SUFFIX) && wanted.iter().all(|one| path != self.partial(one)) {
                 fs::remove_file(&path)?;
             }
             let Some(sha256) = checksum_of(&path).filter(|sha256| !needed.contains(sha256)) else { continue };

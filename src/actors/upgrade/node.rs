@@ -1,5 +1,6 @@
 //! One node's part in an upgrade: it reports its state, verifies a binary, and restarts with it on trial.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +25,8 @@ use shoal_mesh::address::Rejection;
 use shoal_mesh::router::{Handler, Protocol as _};
 use shoal_model::NodeId;
 use shoal_procedure::upgrade::node::{BinaryInfo, NodeActivity, NodeFailure, NodeUpgradeReport, UpgradeCommand};
-use shoal_procedure::upgrade::operation::{Checksum, MAX_BINARY_BYTES, UpgradeOffer};
-use shoal_procedure::upgrade::planner;
+use shoal_procedure::upgrade::operation::{Checksum, MAX_BINARY_BYTES, OfferedBinary, UpgradeOffer};
+use shoal_procedure::upgrade::{elf, planner};
 use shoal_world::World;
 use shoal_world::task::spawn_blocking;
 
@@ -55,6 +56,8 @@ struct NodeMemory {
     prepared: Option<(u64, BinaryInfo)>,
     failure: Option<NodeFailure>,
     finalizes_at: Option<Instant>,
+    /// The latest upload for each architecture.
+    uploads: BTreeMap<&'static str, Checksum>,
 }
 
 /// The files' account of the running binary.
@@ -117,9 +120,16 @@ impl UpgradeNode {
         spawn_blocking(move || work(&directory)).await?
     }
 
+    /// Records an upload that starts with `head`, and returns the uploads to keep.
+    pub(super) fn register_upload(&self, sha256: &Checksum, head: &[u8]) -> Vec<Checksum> {
+        let mut state = self.state.lock();
+        state.uploads.insert(elf::architecture(head, u64::MAX).unwrap_or_default(), sha256.clone());
+        state.uploads.values().cloned().collect()
+    }
+
     /// Deletes unused binaries. A failure only wastes space.
-    pub(super) async fn prune(&self, wanted: Option<Checksum>) {
-        if let Err(error) = self.with_files(move |directory| directory.prune(wanted.as_ref())).await {
+    pub(super) async fn prune(&self, wanted: Vec<Checksum>) {
+        if let Err(error) = self.with_files(move |directory| directory.prune(&wanted)).await {
             tracing::warn!(%error, "failed to delete unused binaries");
         }
     }
@@ -132,7 +142,7 @@ impl UpgradeNode {
     }
 
     async fn run(&self) -> std::convert::Infallible {
-        self.prune(None).await;
+        self.prune(Vec::new()).await;
         let stable_at = Instant::now() + STABLE_AFTER;
         while timeout_at(stable_at, self.has_job.notified()).await.is_ok() {
             self.run_job().await;
@@ -172,15 +182,15 @@ impl UpgradeNode {
     async fn prepare(&self, offer: &UpgradeOffer, source: Option<&str>, feature_level: u32) -> io::Result<BinaryInfo> {
         self.check_enabled()?;
         self.with_files(installed_binary).await?;
-        self.prune(Some(offer.sha256.clone())).await;
-        let result = self.fetch_and_check(offer, source, feature_level).await;
+        self.prune(offer.checksums().cloned().collect()).await;
+        let result = self.fetch_and_check(&offer.binary_for(own_architecture()), source, feature_level).await;
         if result.is_err() {
-            self.prune(None).await;
+            self.prune(Vec::new()).await;
         }
         result
     }
 
-    async fn fetch_and_check(&self, offer: &UpgradeOffer, source: Option<&str>, level: u32) -> io::Result<BinaryInfo> {
+    async fn fetch_and_check(&self, offer: &OfferedBinary, source: Option<&str>, level: u32) -> io::Result<BinaryInfo> {
         let refused = |error| context("refused the binary", error);
         if offer.size_bytes > MAX_BINARY_BYTES {
             return Err(refused(io::Error::other("it is too large")));
@@ -283,6 +293,7 @@ impl UpgradeNode {
             has_quorum,
             next_start: files.next_start,
             has_volume_job: self.volume_jobs.is_busy(),
+            architecture: own_architecture().to_owned(),
             finalizes_in_seconds: state.finalizes_at.map(|at| at.saturating_duration_since(Instant::now()).as_secs()),
         })
     }
@@ -319,12 +330,12 @@ impl UpgradeNode {
             UpgradeCommand::Confirm(sha256) => {
                 let result = self.with_files(move |directory| confirm(directory, &sha256)).await;
                 result.inspect_err(|error| tracing::warn!(%error, "failed to confirm the running binary"))?;
-                self.prune(None).await;
+                self.prune(Vec::new()).await;
             }
             UpgradeCommand::Finalize(sha256) => {
                 let result = self.with_files(move |directory| finalize(directory, &sha256)).await;
                 result.inspect_err(|error| tracing::warn!(%error, "failed to finalize the running binary"))?;
-                self.prune(None).await;
+                self.prune(Vec::new()).await;
             }
         }
         Ok(())
@@ -395,6 +406,10 @@ fn finalize(directory: &UpgradeDirectory, sha256: &Checksum) -> io::Result<()> {
         Some(selection) => directory.select(&BinarySelection { previous: None, ..selection }),
         None => Ok(()),
     }
+}
+
+fn own_architecture() -> &'static str {
+    elf::architecture_label(std::env::consts::ARCH)
 }
 
 fn context(action: &str, error: io::Error) -> io::Error {

@@ -1,7 +1,6 @@
 //! Copies a binary from one node to another over a bulk stream of the mesh.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Stream, Streams};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
-use shoal_procedure::upgrade::operation::{Checksum, UpgradeOffer};
+use shoal_procedure::upgrade::operation::{Checksum, OfferedBinary};
 use shoal_world::task::spawn_blocking;
 
 const ACTOR: &str = "upgrade/binaries";
@@ -43,7 +42,7 @@ struct ServedBinary {
     _slot: OwnedSemaphorePermit,
 }
 
-/// Lets members fetch this node's verified binaries and the running one.
+/// Lets members fetch this node's verified binaries, the running one, and the uploads for other architectures.
 pub(super) fn serve(mesh: &Mesh, directory: UpgradeDirectory) {
     let server = BinaryServer { directory, slots: Arc::new(Semaphore::new(MAX_SERVED)) };
     mesh.exports().serve_streams(ACTOR, VERSION..=VERSION, Senders::Members, Arc::new(server));
@@ -53,7 +52,7 @@ pub(super) fn serve(mesh: &Mesh, directory: UpgradeDirectory) {
 pub(super) async fn fetch(
     mesh: &Mesh,
     source: &str,
-    offer: &UpgradeOffer,
+    offer: &OfferedBinary,
     directory: &UpgradeDirectory,
 ) -> io::Result<()> {
     let address = Address::new(&NodeId(source.into()), ACTOR);
@@ -77,8 +76,14 @@ impl Streams for BinaryServer {
         let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Rejection::Busy)?;
         let directory = self.directory.clone();
         let open = move || {
-            let is_own = !directory.has_binary(&sha256) && verify::own_binary()?.sha256 == sha256;
-            std::fs::File::open(if is_own { PathBuf::from(OWN_BINARY) } else { directory.binary(&sha256) })
+            if directory.has_binary(&sha256) {
+                return std::fs::File::open(directory.binary(&sha256));
+            }
+            if verify::own_binary()?.sha256 == sha256 {
+                return std::fs::File::open(OWN_BINARY);
+            }
+            std::fs::File::open(directory.partial(&sha256))
+                .map_err(|error| io::Error::other(format!("{error}; run the command again to upload it")))
         };
         let file = spawn_blocking(open).await.map_err(io::Error::from).and_then(|file| file);
         let file = file.map_err(|error| Rejection::Failed(format!("failed to open the binary: {error}")))?;

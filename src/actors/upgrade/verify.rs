@@ -17,7 +17,7 @@ use tokio::process::Command;
 
 use shoal_procedure::upgrade::elf;
 use shoal_procedure::upgrade::node::BinaryInfo;
-use shoal_procedure::upgrade::operation::{Checksum, UpgradeOffer};
+use shoal_procedure::upgrade::operation::{Checksum, OfferedBinary};
 
 /// The directory of delivered binaries, in the data directory.
 pub(super) const DIRECTORY: &str = "upgrade";
@@ -83,19 +83,23 @@ pub fn architecture(path: &Path) -> io::Result<&'static str> {
 }
 
 /// Checks everything that can be checked without running the file. Blocks.
-pub(super) fn check_file(path: &Path, offer: &UpgradeOffer, public_keys: &[String]) -> io::Result<()> {
+pub(super) fn check_file(path: &Path, offer: &OfferedBinary, public_keys: &[String]) -> io::Result<()> {
     let found = checksum(path)?;
     if found != offer.sha256 {
         return Err(io::Error::other(format!("its checksum is {}, not {}", found.short(), offer.sha256.short())));
     }
     if !public_keys.is_empty() {
-        check_signature(path, offer.signature.as_deref(), public_keys)?;
+        let signature = offer.signature.as_deref().ok_or_else(|| {
+            io::Error::other("`upgrade.public_keys` requires a signature; use a signed release folder, or --signature")
+        })?;
+        check_signature(path, signature, public_keys, "`upgrade.public_keys`")?;
     }
     match architecture(path)? {
         std::env::consts::ARCH => Ok(()),
-        other => {
-            Err(io::Error::other(format!("it is built for {other}, but the node runs on {}", std::env::consts::ARCH)))
-        }
+        other => Err(io::Error::other(format!(
+            "it is built for {other}, but the node runs on {}; pass a release folder with every architecture",
+            std::env::consts::ARCH
+        ))),
     }
 }
 
@@ -122,14 +126,13 @@ pub(super) async fn trial_run(path: &Path, feature_level: u32) -> io::Result<Tri
     Ok(report)
 }
 
-fn check_signature(path: &Path, signature: Option<&str>, public_keys: &[String]) -> io::Result<()> {
-    let signature = signature
-        .ok_or_else(|| io::Error::other("`upgrade.public_keys` requires a signature; pass it with --signature"))?;
+/// Checks a minisign signature of a file. `origin` names the setting or flag that has the keys. Blocks.
+pub fn check_signature(path: &Path, signature: &str, public_keys: &[String], origin: &str) -> io::Result<()> {
     let signature = Signature::decode(signature)
         .map_err(|error| io::Error::other(format!("its signature is not in the format of minisign: {error}")))?;
     let keys: Vec<PublicKey> = public_keys.iter().filter_map(|key| PublicKey::from_base64(key).ok()).collect();
     let mut verifier = keys.iter().find_map(|key| key.verify_stream(&signature).ok()).ok_or_else(|| {
-        io::Error::other("its signature is not from a key in `upgrade.public_keys`, or is in minisign's legacy format")
+        io::Error::other(format!("its signature is not from a key in {origin}, or is in minisign's legacy format"))
     })?;
     read_blocks(path, |block| verifier.update(block))?;
     verifier.finalize().map_err(|_| io::Error::other("its signature does not match its content"))

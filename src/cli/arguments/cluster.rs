@@ -80,7 +80,8 @@ fn bypass_length(text: &str) -> Result<Duration, String> {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("action").required(true).args(["file", "rollback", "finalize", "status"])))]
 #[command(after_help = "Examples:
-  shoal upgrade ./shoal      upgrade every node to this binary, one at a time
+  shoal upgrade URL          upgrade every node from this release folder, one at a time
+  shoal upgrade ./shoal      upgrade every node to this binary
   shoal upgrade --status     show each node's binary and the progress
   shoal upgrade --rollback   return to the binary from before the upgrade
   shoal upgrade --finalize   give up the rollback and enable the new features")]
@@ -88,15 +89,18 @@ pub struct UpgradeFlags {
     /// How to reach the API
     #[command(flatten)]
     pub client: ClientFlags,
-    /// The new `shoal` binary
-    #[arg(value_name = "FILE")]
+    /// URL or path of a release folder, or the new `shoal` binary
+    #[arg(value_name = "SOURCE")]
     pub file: Option<PathBuf>,
-    /// Refuse the file unless it has this SHA-256 checksum
+    /// Require this SHA-256 checksum of the binary, or of the folder's SHA256SUMS
     #[arg(long, value_name = "HEX", conflicts_with_all = ["rollback", "finalize", "status"])]
     pub sha256: Option<Checksum>,
-    /// Minisign signature of the file [default: FILE.minisig, if it exists]
+    /// Minisign signature of the binary [default: SOURCE.minisig, if it exists]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["rollback", "finalize", "status"])]
     pub signature: Option<PathBuf>,
+    /// Require a signature of this minisign key: the path of minisign.pub, or its second line
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["rollback", "finalize", "status"])]
+    pub public_key: Option<String>,
     /// Return every node to the binary that it ran at the last finalization
     #[arg(long)]
     pub rollback: bool,

@@ -1,8 +1,7 @@
 //! The client of `shoal upgrade`. The leader executes the operation, so it continues if this process ends.
 
-use std::fs::File;
+use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -10,7 +9,9 @@ use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::binary::LocalBinary;
 use super::display;
+use super::folder::{FolderLocation, ReleaseFolder};
 use crate::arguments::cluster::UpgradeFlags;
 use crate::arguments::duration::whole_seconds;
 use crate::client::{self, JSON, Session};
@@ -18,13 +19,10 @@ use crate::failure::Failure;
 use crate::settings::{Sources, data_directory};
 use crate::up;
 use shoal_actors::upgrade::directory::UpgradeDirectory;
-use shoal_actors::upgrade::verify;
 use shoal_api::handlers::cluster_admin::upgrade::{DRY_RUN_SUFFIX, PATH, UpgradeDryRun, UpgradeOptions};
 use shoal_api::handlers::image_upload::CHUNK_BYTES;
 use shoal_procedure::upgrade::node::UpgradeStatus;
-use shoal_procedure::upgrade::operation::{
-    Checksum, HealthGate, MAX_BINARY_BYTES, MAX_SIGNATURE_BYTES, UpgradeOperation, UpgradePhase,
-};
+use shoal_procedure::upgrade::operation::{HealthGate, OfferedBinary, UpgradeOperation, UpgradePhase};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,14 +30,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const OUTAGE_TIMEOUT: Duration = Duration::from_mins(6);
 /// How long a dry run waits for the nodes to fetch and verify the binary.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_mins(15);
-
-/// A binary that has passed the client's checks.
-struct LocalBinary {
-    path: PathBuf,
-    sha256: Checksum,
-    size_bytes: u64,
-    signature: Option<String>,
-}
 
 /// Runs the command.
 pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
@@ -51,8 +41,10 @@ pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
         timeout_seconds: whole_seconds(flags.health_timeout),
     };
     gate.validate().map_err(Failure::usage)?;
-    let binary = flags.file.as_deref().map(|path| {
-        inspect(path, flags).map_err(|failure| failure.context(&format!("cannot upgrade to {}", path.display())))
+    let folder = flags.file.as_deref().map(FolderLocation::parse).transpose()?.flatten();
+    let binary = flags.file.as_deref().filter(|_| folder.is_none()).map(|path| {
+        LocalBinary::open(path, flags)
+            .map_err(|failure| failure.context(&format!("cannot upgrade to {}", path.display())))
     });
     let binary = binary.transpose()?;
     client::run(async {
@@ -66,17 +58,28 @@ pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
             }
             return Ok(ExitCode::SUCCESS);
         }
+        let binaries: Vec<LocalBinary> = match &folder {
+            Some(location) => Box::pin(fetch_binaries(&session, location, flags))
+                .await
+                .map_err(|failure| failure.context(&format!("cannot upgrade from {location}")))?,
+            None => binary.into_iter().collect(),
+        };
+        for binary in &binaries {
+            upload(&session, binary).await?;
+        }
         let mut options = UpgradeOptions { gate, ..UpgradeOptions::default() };
-        let path = match binary {
-            Some(binary) => {
-                upload(&session, &binary).await?;
-                options.size_bytes = Some(binary.size_bytes);
-                options.signature = binary.signature;
-                format!("{PATH}/binaries/{}/start", binary.sha256)
+        let path = match binaries.split_first() {
+            Some((first, others)) => {
+                options.size_bytes = Some(first.offered.size_bytes);
+                options.signature.clone_from(&first.offered.signature);
+                let others = others.iter().map(|other| (other.architecture.to_owned(), other.offered.clone()));
+                options.other_architectures.extend(others);
+                format!("{PATH}/binaries/{}/start", first.offered.sha256)
             }
             None if flags.rollback => format!("{PATH}/rollback"),
             None => format!("{PATH}/finalize"),
         };
+        drop(binaries);
         if flags.dry_run {
             return dry_run(&session, &format!("{path}{DRY_RUN_SUFFIX}"), options).await;
         }
@@ -87,52 +90,69 @@ pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
     })
 }
 
-fn inspect(path: &Path, flags: &UpgradeFlags) -> Result<LocalBinary, Failure> {
-    let file = std::fs::metadata(path)?;
-    if !file.is_file() || file.len() > MAX_BINARY_BYTES {
-        return Err(Failure::new(format!("expected a regular file of at most {} MiB", MAX_BINARY_BYTES >> 20)));
+/// One binary for each architecture of the cluster, and at least one.
+async fn fetch_binaries(
+    session: &Session,
+    location: &FolderLocation,
+    flags: &UpgradeFlags,
+) -> Result<Vec<LocalBinary>, Failure> {
+    let folder = ReleaseFolder::open(location, flags).await?;
+    let status = fetch_status(session).await?;
+    let architectures = architectures(session, &status).await?;
+    for node in &status.nodes {
+        let Some(report) = &node.report else { continue };
+        folder.check_not_older(&node.name, &report.running.version)?;
+        if architectures.len() > 1 && report.architecture.is_empty() {
+            return Err(Failure::new(format!(
+                "node {} runs {}, which cannot upgrade several architectures; upgrade this cluster by hand",
+                node.name, report.running.version
+            )));
+        }
     }
-    verify::architecture(path)?;
-    let sha256 = verify::checksum(path)?;
-    if let Some(expected) = flags.sha256.as_ref().filter(|expected| **expected != sha256) {
-        return Err(Failure::new(format!("its SHA-256 checksum is {sha256}, not {expected}")));
-    }
-    let beside = Some(path.with_added_extension("minisig")).filter(|beside| beside.exists());
-    let signature = flags.signature.clone().or(beside).map(|path| {
-        read_signature(&path).map_err(|failure| failure.context(&format!("cannot read {}", path.display())))
-    });
-    Ok(LocalBinary { path: path.to_owned(), sha256, size_bytes: file.len(), signature: signature.transpose()? })
+    folder.binaries(&architectures).await
 }
 
-fn read_signature(path: &Path) -> Result<String, Failure> {
-    let file = std::fs::metadata(path)?;
-    if !file.is_file() || file.len() > MAX_SIGNATURE_BYTES as u64 {
-        return Err(Failure::new("it is not a minisign signature"));
+/// The architectures of the members, each with the name of one node.
+async fn architectures(session: &Session, status: &UpgradeStatus) -> Result<BTreeMap<String, String>, Failure> {
+    let mut architectures = BTreeMap::new();
+    let mut unreported = Vec::new();
+    for node in &status.nodes {
+        match node.report.as_ref().filter(|report| !report.architecture.is_empty()) {
+            Some(report) => drop(architectures.insert(report.architecture.clone(), node.name.clone())),
+            None => unreported.push(node.name.as_str()),
+        }
     }
-    Ok(std::fs::read_to_string(path)?)
+    // These nodes are restarting or down, or run release 0.2.0.
+    if !unreported.is_empty() {
+        let list = send(session, client::request(Method::GET, "/api/v1/nodes", JSON, None)?).await?;
+        for node in list.get("items").and_then(Value::as_array).into_iter().flatten() {
+            let [name, architecture] = ["/metadata/name", "/status/nodeInfo/architecture"]
+                .map(|pointer| node.pointer(pointer).and_then(Value::as_str).unwrap_or_default());
+            if unreported.contains(&name) && !architecture.is_empty() {
+                architectures.insert(architecture.to_owned(), name.to_owned());
+            }
+        }
+    }
+    if architectures.is_empty() {
+        return Err(Failure::new("no node has reported its architecture; see `shoal status`"));
+    }
+    Ok(architectures)
 }
 
 /// Sends the binary to the node that serves the API, unless the cluster does not need it.
 async fn upload(session: &Session, binary: &LocalBinary) -> Result<(), Failure> {
+    let OfferedBinary { sha256, size_bytes, .. } = binary.offered.clone();
     let status = fetch_status(session).await?;
     let mut reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
     // The request to start either joins the running operation or is refused.
-    if reports.any(|report| report.running.sha256 == binary.sha256)
-        || status.operation.is_some_and(|one| one.is_running())
-    {
+    if reports.any(|report| report.running.sha256 == sha256) || status.operation.is_some_and(|one| one.is_running()) {
         return Ok(());
     }
-    eprintln!(
-        "uploading {} ({} MiB, SHA-256 {})",
-        binary.path.display(),
-        binary.size_bytes.div_ceil(1 << 20),
-        binary.sha256
-    );
-    let file = File::open(&binary.path)?;
-    for offset in (0..binary.size_bytes).step_by(CHUNK_BYTES) {
-        let mut chunk = vec![0; (binary.size_bytes - offset).min(CHUNK_BYTES as u64) as usize];
-        file.read_exact_at(&mut chunk, offset)?;
-        let request = Request::post(format!("{PATH}/binaries/{}/chunks/{offset}", binary.sha256));
+    eprintln!("uploading {} ({} MiB, SHA-256 {sha256})", binary.name, size_bytes.div_ceil(1 << 20));
+    for offset in (0..size_bytes).step_by(CHUNK_BYTES) {
+        let mut chunk = vec![0; (size_bytes - offset).min(CHUNK_BYTES as u64) as usize];
+        binary.file.read_exact_at(&mut chunk, offset)?;
+        let request = Request::post(format!("{PATH}/binaries/{sha256}/chunks/{offset}"));
         let request = request.header(header::CONTENT_TYPE, "application/octet-stream").body(chunk)?;
         send(session, request)
             .await

@@ -87,5 +87,6 @@ fn row(node: &ObservedNode) -> Vec<String> {
     };
     let failure = report.failure.as_ref().map(|failure| format!("; last failure: {}", failure.message));
     let previous = report.previous.as_ref().map_or_else(|| "<none>".to_owned(), ToString::to_string);
-    vec![node.name.clone(), role, report.running.to_string(), previous, state.to_owned() + &failure.unwrap_or_default()]
+    let binary = format!("{} {}", report.running, report.architecture).trim_end().to_owned();
+    vec![node.name.clone(), role, binary, previous, state.to_owned() + &failure.unwrap_or_default()]
 }

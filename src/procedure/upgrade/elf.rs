@@ -42,6 +42,15 @@ pub fn architecture(head: &[u8], size_bytes: u64) -> Result<&'static str, Execut
     })
 }
 
+/// Converts a result of [`architecture`] to the name in the label `kubernetes.io/arch` and in the names of packages.
+pub fn architecture_label(architecture: &str) -> &str {
+    match architecture {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
 fn number(bytes: &[u8], offset: u64, length: usize) -> Option<u64> {
     let digits = bytes.get(usize::try_from(offset).ok()?..)?.get(..length)?;
     Some(digits.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte)))

@@ -64,6 +64,9 @@ pub struct NodeUpgradeReport {
     /// Whether the node is backing up or restoring a volume.
     #[serde(default)]
     pub has_volume_job: bool,
+    /// As in the label `kubernetes.io/arch`. Empty from release 0.2.0, which takes only the first binary of an offer.
+    #[serde(default)]
+    pub architecture: String,
 }
 
 /// A request to a node. Each is idempotent, and the response is the node's report.

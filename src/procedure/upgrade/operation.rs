@@ -2,6 +2,7 @@
 //!
 //! A release reads the records of its successors after a rollback, so later releases may only add optional fields.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -23,7 +24,7 @@ pub const HEALTH_TIMEOUT_SECONDS: RangeInclusive<u64> = 3..=240;
 #[serde(try_from = "String")]
 pub struct Checksum(String);
 
-/// The binary that an upgrade installs.
+/// The binary that an upgrade installs, on all nodes but those of `other_architectures`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeOffer {
@@ -33,13 +34,26 @@ pub struct UpgradeOffer {
     pub signature: Option<String>,
     /// The node that received the upload.
     pub uploaded_to: String,
+    /// By the value of `kubernetes.io/arch`. Empty below feature level 12.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub other_architectures: BTreeMap<String, OfferedBinary>,
+}
+
+/// The binary for one architecture.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct OfferedBinary {
+    pub sha256: Checksum,
+    pub size_bytes: u64,
+    /// The text of a minisign signature file.
+    pub signature: Option<String>,
 }
 
 /// The purpose of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum UpgradeGoal {
-    /// Every node runs this binary.
+    /// Every node runs the binary for its architecture.
     Upgrade(UpgradeOffer),
     /// Every node runs the binary that it ran at the last finalization.
     Rollback,
@@ -130,6 +144,27 @@ impl fmt::Display for Checksum {
     }
 }
 
+impl UpgradeOffer {
+    /// The binary for a node of this architecture.
+    pub fn binary_for(&self, architecture: &str) -> OfferedBinary {
+        self.other_architectures.get(architecture).cloned().unwrap_or_else(|| OfferedBinary {
+            sha256: self.sha256.clone(),
+            size_bytes: self.size_bytes,
+            signature: self.signature.clone(),
+        })
+    }
+
+    /// The checksum of [`Self::binary_for`].
+    pub fn checksum_for(&self, architecture: &str) -> &Checksum {
+        self.other_architectures.get(architecture).map_or(&self.sha256, |binary| &binary.sha256)
+    }
+
+    /// The checksums of all binaries.
+    pub fn checksums(&self) -> impl Iterator<Item = &Checksum> {
+        std::iter::once(&self.sha256).chain(self.other_architectures.values().map(|binary| &binary.sha256))
+    }
+}
+
 impl UpgradeGoal {
     /// The noun for messages.
     pub fn name(&self) -> &'static str {
@@ -143,7 +178,7 @@ impl UpgradeGoal {
     /// Whether both have the same result.
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Upgrade(own), Self::Upgrade(other)) => own.sha256 == other.sha256,
+            (Self::Upgrade(own), Self::Upgrade(other)) => own.checksums().eq(other.checksums()),
             _ => self == other,
         }
     }

@@ -69,7 +69,10 @@ pub fn test_pod_node<'a>(operation: &'a UpgradeOperation, cluster: &ObservedClus
 /// The binary that a node has yet to switch to.
 pub fn pending_target<'a>(goal: &'a UpgradeGoal, report: &'a NodeUpgradeReport) -> Option<&'a Checksum> {
     match goal {
-        UpgradeGoal::Upgrade(offer) => (report.running.sha256 != offer.sha256).then_some(&offer.sha256),
+        UpgradeGoal::Upgrade(offer) => {
+            let target = offer.checksum_for(&report.architecture);
+            (report.running.sha256 != *target).then_some(target)
+        }
         UpgradeGoal::Rollback => report.previous.as_ref().map(|previous| &previous.sha256),
         UpgradeGoal::Finalize => None,
     }
@@ -166,33 +169,47 @@ impl UpgradePlanner<'_> {
         })
     }
 
-    /// Every node that has the binary serves it to others, so the time grows with the logarithm of the cluster's size.
+    /// `None` once every node has accepted its binary.
     fn distribute(&self, offer: &UpgradeOffer) -> Option<UpgradeAction> {
-        let (sources, lacking): (Vec<_>, Vec<_>) = self.cluster.reports().partition(|(_, report)| {
-            report.running.sha256 == offer.sha256 || report.prepared == Some(self.operation.id)
-        });
+        if self.cluster.reports().all(|(_, report)| self.has_binary(report)) {
+            return None;
+        }
+        let commands: Vec<_> = offer.checksums().flat_map(|sha256| self.transfers(offer, sha256)).collect();
+        if commands.is_empty() {
+            return Some(UpgradeAction::Wait(DISTRIBUTING.to_owned()));
+        }
+        Some(UpgradeAction::Send(commands))
+    }
+
+    /// Every node that has a binary serves it to others, so the time grows with the logarithm of the cluster's size.
+    fn transfers(&self, offer: &UpgradeOffer, sha256: &Checksum) -> Vec<(String, UpgradeCommand)> {
+        let needs = |report: &NodeUpgradeReport| offer.checksum_for(&report.architecture) == sha256;
+        let nodes = self.cluster.reports().filter(|(_, report)| needs(report));
+        let (sources, lacking): (Vec<_>, Vec<_>) = nodes.partition(|(_, report)| self.has_binary(report));
         let (busy, idle): (Vec<_>, Vec<_>) =
-            lacking.iter().partition(|(_, report)| report.activity == NodeActivity::Preparing);
+            lacking.into_iter().partition(|(_, report)| report.activity == NodeActivity::Preparing);
         let prepare = |source: Option<&ObservedNode>| UpgradeCommand::Prepare {
             operation: self.operation.id,
             offer: offer.clone(),
             source: source.map(|source| source.name.clone()),
             feature_level: self.cluster.feature_level,
         };
-        if lacking.is_empty() {
-            return None;
-        }
+        let Some(&(first, _)) = idle.first() else { return Vec::new() };
         if sources.is_empty() && busy.is_empty() {
-            return Some(UpgradeAction::Send(vec![(offer.uploaded_to.clone(), prepare(None))]));
+            return match self.cluster.reports().find(|(node, _)| node.name == offer.uploaded_to) {
+                Some((node, report)) if self.has_binary(report) => vec![(first.name.clone(), prepare(Some(node)))],
+                // If it refuses its own binary, it deletes all uploads, and a failed transfer would hide the reason.
+                Some((_, report)) if !needs(report) => Vec::new(),
+                _ => vec![(offer.uploaded_to.clone(), prepare(None))],
+            };
         }
         let slots = (sources.len() * TRANSFERS_PER_SOURCE).saturating_sub(busy.len());
         let pairs = idle.iter().zip(sources.iter().cycle().skip(busy.len())).take(slots);
-        let commands: Vec<_> =
-            pairs.map(|(&&(node, _), (source, _))| (node.name.clone(), prepare(Some(source)))).collect();
-        if commands.is_empty() {
-            return Some(UpgradeAction::Wait(DISTRIBUTING.to_owned()));
-        }
-        Some(UpgradeAction::Send(commands))
+        pairs.map(|(&(node, _), &(source, _))| (node.name.clone(), prepare(Some(source)))).collect()
+    }
+
+    fn has_binary(&self, report: &NodeUpgradeReport) -> bool {
+        pending_target(&self.operation.goal, report).is_none() || report.prepared == Some(self.operation.id)
     }
 
     /// Records the next node to restart. A rollback passes over unreachable nodes, and waits for them at the end.
@@ -208,7 +225,9 @@ impl UpgradePlanner<'_> {
             },
             (None, Some(absent)) => UpgradeAction::Wait(absent.absence()),
             (None, None) => self.succeed(match &self.operation.goal {
-                UpgradeGoal::Upgrade(offer) => format!("all nodes run {}", offer.sha256.short()),
+                UpgradeGoal::Upgrade(offer) => {
+                    format!("all nodes run {}", offer.checksums().map(Checksum::short).collect::<Vec<_>>().join(" or "))
+                }
                 _ => "all nodes run their previous binary".to_owned(),
             }),
         }

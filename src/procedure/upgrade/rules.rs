@@ -34,8 +34,11 @@ pub fn admit(goal: &UpgradeGoal, latest: Option<&UpgradeOperation>, cluster: &Ob
         return Err(format!("{}; {remedy}", node.absence()));
     }
     let refusal = match goal {
-        UpgradeGoal::Upgrade(_) => cluster.reports().find_map(|(node, report)| match &report.problem {
+        UpgradeGoal::Upgrade(offer) => cluster.reports().find_map(|(node, report)| match &report.problem {
             _ if !report.enabled => Some(format!("node {} has `upgrade.enabled = false`", node.name)),
+            _ if report.architecture.is_empty() && !offer.other_architectures.is_empty() => {
+                Some(format!("node {} runs a release that supports one architecture; upgrade it by hand", node.name))
+            }
             problem => problem.as_ref().map(|problem| format!("node {} {problem}", node.name)),
         }),
         _ => mixed_releases(cluster),
@@ -51,9 +54,16 @@ pub fn mixed_releases(cluster: &ObservedCluster) -> Option<String> {
     let highest = cluster.reports().map(|(_, report)| report.running.feature_level).max()?;
     let replaced: BTreeSet<_> =
         cluster.reports().filter_map(|(_, report)| Some(&report.previous.as_ref()?.sha256)).collect_tree();
+    // The same release has another checksum on another architecture.
+    let replaced_versions: BTreeSet<_> = cluster
+        .reports()
+        .filter_map(|(_, report)| report.previous.as_ref().filter(|one| one.version != report.running.version))
+        .map(|previous| &previous.version)
+        .collect_tree();
     let (node, report) = cluster.reports().find(|(_, report)| {
-        report.running.feature_level < highest
-            || (report.previous.is_none() && replaced.contains(&report.running.sha256))
+        let is_replaced =
+            replaced.contains(&report.running.sha256) || replaced_versions.contains(&report.running.version);
+        report.running.feature_level < highest || (report.previous.is_none() && is_replaced)
     })?;
     Some(format!("node {} still runs {}; complete the upgrade or roll it back", node.name, report.running))
 }

@@ -7,7 +7,9 @@ use super::node::{
     BinaryInfo, NodeActivity, NodeUpgradeReport, ObservedCluster, ObservedNode, TestPodState, UpgradeCommand,
     UpgradeRole,
 };
-use super::operation::{Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase};
+use super::operation::{
+    Checksum, HealthGate, OfferedBinary, UpgradeGoal, UpgradeOffer, UpgradeOperation, UpgradePhase,
+};
 use super::planner::{UpgradeAction, next};
 use super::rules::{admit, level_hold};
 
@@ -25,7 +27,30 @@ fn upgrade() -> UpgradeGoal {
         size_bytes: 9,
         signature: None,
         uploaded_to: "a".into(),
+        other_architectures: [].into(),
     })
+}
+
+/// An upgrade that has the binary 3 for the nodes `d` and `e`, which run another build of the binary 1.
+fn two_architectures() -> (UpgradeGoal, ObservedCluster) {
+    let UpgradeGoal::Upgrade(mut offer) = upgrade() else { panic!("not an upgrade") };
+    let other = OfferedBinary { sha256: binary(3).sha256, size_bytes: 8, signature: None };
+    offer.other_architectures.insert("arm64".into(), other);
+    let mut cluster = cluster();
+    for index in 3..5 {
+        report(&mut cluster, index).architecture = "arm64".into();
+        report(&mut cluster, index).running.sha256 = binary(9).sha256;
+    }
+    (UpgradeGoal::Upgrade(offer), cluster)
+}
+
+fn planned_transfers(goal: UpgradeGoal, cluster: &ObservedCluster) -> String {
+    let Some(UpgradeAction::Send(commands)) = next(&operation(goal), cluster) else { return String::new() };
+    let describe = |(node, command)| match command {
+        UpgradeCommand::Prepare { source, .. } => format!("{}>{node} ", source.unwrap_or_default()),
+        other => panic!("{other:?}"),
+    };
+    commands.into_iter().map(describe).collect()
 }
 
 fn operation(goal: UpgradeGoal) -> UpgradeOperation {
@@ -47,6 +72,7 @@ fn cluster() -> ObservedCluster {
         finalizes_in_seconds: None,
         next_start: None,
         has_volume_job: false,
+        architecture: "amd64".into(),
     };
     let nodes = [("a", Leader), ("b", Voter), ("c", Voter), ("d", Standby), ("e", Worker)]
         .map(|(name, role)| ObservedNode { name: name.into(), role, report: Some(report.clone()), unsupported: false });
@@ -82,14 +108,7 @@ fn upgrade_takes_workers_first_and_the_leader_last() {
 #[test]
 fn upgrade_spreads_the_binary_from_every_node_that_has_it() {
     let mut cluster = cluster();
-    let transfers = |cluster: &ObservedCluster| {
-        let Some(UpgradeAction::Send(commands)) = next(&operation(upgrade()), cluster) else { return String::new() };
-        let describe = |(node, command)| match command {
-            UpgradeCommand::Prepare { source, .. } => format!("{}>{node} ", source.unwrap_or_default()),
-            other => panic!("{other:?}"),
-        };
-        commands.into_iter().map(describe).collect()
-    };
+    let transfers = |cluster: &ObservedCluster| planned_transfers(upgrade(), cluster);
     (0..5).for_each(|index| report(&mut cluster, index).prepared = Some(6));
     assert_eq!(transfers(&cluster), ">a ");
     report(&mut cluster, 0).prepared = Some(7);
@@ -98,6 +117,36 @@ fn upgrade_spreads_the_binary_from_every_node_that_has_it() {
     assert_eq!(transfers(&cluster), "");
     report(&mut cluster, 1).prepared = Some(7);
     assert_eq!(transfers(&cluster), "b>d a>e ");
+}
+
+#[test]
+fn upgrade_spreads_each_binary_within_its_architecture() {
+    for (prepared, expected) in [("", ">a "), ("a", "a>b a>c a>d "), ("abcd", "d>e "), ("e", ">a e>d "), ("abcde", "")]
+    {
+        let (goal, mut cluster) = two_architectures();
+        for node in &mut cluster.nodes {
+            node.report.as_mut().unwrap().prepared = prepared.contains(&node.name).then_some(7);
+        }
+        assert_eq!(planned_transfers(goal, &cluster), expected, "{prepared}");
+    }
+}
+
+#[test]
+fn upgrade_of_two_architectures_is_refused_for_an_older_node() {
+    let (goal, mut cluster) = two_architectures();
+    assert!(!goal.is_same(&upgrade()));
+    assert_eq!(admit(&goal, None, &cluster), Ok(()));
+    report(&mut cluster, 4).architecture.clear();
+    assert!(admit(&goal, None, &cluster).unwrap_err().starts_with("node e runs a release that supports one"));
+    assert_eq!(admit(&upgrade(), None, &cluster), Ok(()));
+}
+
+#[test]
+fn finalization_is_refused_while_an_architecture_is_behind() {
+    let (_, mut cluster) = two_architectures();
+    (0..3).for_each(|index| switch(&mut cluster, index));
+    (0..3).for_each(|index| report(&mut cluster, index).running.feature_level = 1);
+    assert!(admit(&UpgradeGoal::Finalize, None, &cluster).unwrap_err().starts_with("node d still runs 0.1.0"));
 }
 
 #[test]

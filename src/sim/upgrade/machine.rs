@@ -8,6 +8,8 @@ use shoal_procedure::upgrade::operation::Checksum;
 /// The versions of the binaries that pass the preflight and then fail.
 pub(super) const CRASHING: &str = "crashing";
 pub(super) const UNHEALTHY: &str = "unhealthy";
+/// The architecture whose binaries are in `other_architectures` of an offer.
+pub(super) const OTHER_ARCHITECTURE: &str = "arm64";
 /// The seconds that a start takes.
 const START_SECONDS: u64 = 2;
 /// The seconds that a transfer and its checks take.
@@ -33,6 +35,7 @@ pub(super) struct ModelNode {
     pub name: String,
     /// Never `Leader`: the cluster knows which voter leads.
     pub role: UpgradeRole,
+    pub architecture: &'static str,
     pub selected: ModelSelection,
     /// Whether it holds an upload. A restart deletes that.
     pub has_upload: bool,
@@ -44,9 +47,19 @@ pub(super) struct ModelNode {
 }
 
 impl ModelNode {
-    pub fn new(name: String, role: UpgradeRole, binary: BinaryInfo) -> Self {
-        let selected = ModelSelection { current: binary, previous: None };
-        Self { name, role, selected, has_upload: false, trial: None, failure: None, prepared: None, up_at: 0 }
+    pub fn new(name: String, role: UpgradeRole, architecture: &'static str, binary: &BinaryInfo) -> Self {
+        let selected = ModelSelection { current: build_for(binary, architecture), previous: None };
+        Self {
+            name,
+            role,
+            architecture,
+            selected,
+            has_upload: false,
+            trial: None,
+            failure: None,
+            prepared: None,
+            up_at: 0,
+        }
     }
 
     pub fn is_up(&self, now: u64) -> bool {
@@ -56,6 +69,13 @@ impl ModelNode {
     /// The selection under which it runs or starts.
     pub fn running(&self) -> &ModelSelection {
         self.trial.as_ref().map_or(&self.selected, |trial| &trial.selection)
+    }
+
+    /// Whether another node can fetch this binary from it.
+    pub fn serves(&self, sha256: &Checksum) -> bool {
+        self.has_upload
+            || self.running().current.sha256 == *sha256
+            || self.prepared.as_ref().is_some_and(|(_, binary, _)| binary.sha256 == *sha256)
     }
 
     /// The guard. The crashing binary runs for one second, so that it is seen healthy.
@@ -90,6 +110,7 @@ impl ModelNode {
             finalizes_in_seconds: None,
             next_start: None,
             has_volume_job: false,
+            architecture: self.architecture.to_owned(),
         })
     }
 
@@ -100,8 +121,9 @@ impl ModelNode {
                 self.failure = Some(NodeFailure { operation, message: "the uploaded binary is gone".to_owned() });
             }
             UpgradeCommand::Prepare { operation, offer, .. } => {
-                let binary = binaries.iter().find(|binary| binary.sha256 == offer.sha256);
-                self.prepared = binary.map(|binary| (operation, binary.clone(), now + PREPARE_SECONDS));
+                let mut builds = binaries.iter().map(|binary| build_for(binary, self.architecture));
+                let binary = builds.find(|binary| binary.sha256 == *offer.checksum_for(self.architecture));
+                self.prepared = binary.map(|binary| (operation, binary, now + PREPARE_SECONDS));
             }
             UpgradeCommand::Switch { operation, target, timeout_seconds } => {
                 return self.begin_trial(operation, &target, timeout_seconds, now);
@@ -141,4 +163,10 @@ impl ModelNode {
         self.prepared = None;
         self.has_upload = false;
     }
+}
+
+/// The same release for `architecture`.
+pub(super) fn build_for(binary: &BinaryInfo, architecture: &str) -> BinaryInfo {
+    let other = binary.sha256.as_str().replace('0', "a").parse().ok().filter(|_| architecture == OTHER_ARCHITECTURE);
+    BinaryInfo { sha256: other.unwrap_or_else(|| binary.sha256.clone()), ..binary.clone() }
 }

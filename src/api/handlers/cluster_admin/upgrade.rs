@@ -2,19 +2,22 @@
 //!
 //! A binary's checksum is part of the path, so that the audit log records it at the level `Metadata`.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::input::read;
+use super::input::{self, read};
 use crate::gateway::image_upload::CHUNK_BYTES;
 use crate::request::body;
 use crate::request::incoming::Incoming;
 use shoal_kube::status::{Reason, Status};
 use shoal_procedure::upgrade::node::UpgradeStatus;
 use shoal_procedure::upgrade::operation::{
-    Checksum, HealthGate, MAX_BINARY_BYTES, MAX_SIGNATURE_BYTES, UpgradeGoal, UpgradeOffer, UpgradeOperation,
+    Checksum, HealthGate, MAX_BINARY_BYTES, MAX_SIGNATURE_BYTES, OfferedBinary, UpgradeGoal, UpgradeOffer,
+    UpgradeOperation,
 };
 
 /// The path of the status, and the prefix of the others.
@@ -64,6 +67,9 @@ pub struct UpgradeOptions {
     pub size_bytes: Option<u64>,
     /// The text of its minisign signature. Only for an upgrade.
     pub signature: Option<String>,
+    /// Further uploaded binaries, by `kubernetes.io/arch`. Only for an upgrade. Release 0.2.0 rejects the field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub other_architectures: BTreeMap<String, OfferedBinary>,
     /// Continues the dry run with this ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dry_run_id: Option<u64>,
@@ -107,8 +113,10 @@ pub(super) async fn serve(admin: &dyn UpgradeAdmin, rest: &str, incoming: Incomi
         }
         _ => return Err(Status::no_such_path()),
     };
-    if options.size_bytes.is_some() || options.signature.is_some() {
-        return Err(Status::bad_request("sizeBytes and signature apply only to the start of an upgrade"));
+    if options.size_bytes.is_some() || options.signature.is_some() || !options.other_architectures.is_empty() {
+        return Err(Status::bad_request(
+            "sizeBytes, signature and otherArchitectures apply only to the start of an upgrade",
+        ));
     }
     options.gate.validate().map_err(Status::bad_request)?;
     let request = UpgradeRequest { goal, gate: options.gate, user };
@@ -120,13 +128,24 @@ pub(super) async fn serve(admin: &dyn UpgradeAdmin, rest: &str, incoming: Incomi
 }
 
 fn take_offer(sha256: &str, options: &mut UpgradeOptions) -> Result<UpgradeOffer, Status> {
-    let size_bytes = options.size_bytes.take().filter(|size| (1..=MAX_BINARY_BYTES).contains(size));
-    let size_bytes =
-        size_bytes.ok_or_else(|| Status::bad_request(format!("sizeBytes must be 1 to {MAX_BINARY_BYTES}")))?;
+    let size_bytes = options.size_bytes.take().unwrap_or(0);
     let signature = options.signature.take();
-    if signature.as_ref().is_some_and(|signature| signature.len() > MAX_SIGNATURE_BYTES) {
-        return Err(Status::bad_request(format!("a signature is limited to {MAX_SIGNATURE_BYTES} bytes")));
+    check_limits(size_bytes, signature.as_deref())?;
+    let other_architectures = std::mem::take(&mut options.other_architectures);
+    for (architecture, binary) in &other_architectures {
+        input::name(architecture)?;
+        check_limits(binary.size_bytes, binary.signature.as_deref())?;
     }
     let sha256 = sha256.parse().map_err(Status::bad_request)?;
-    Ok(UpgradeOffer { sha256, size_bytes, signature, uploaded_to: String::new() })
+    Ok(UpgradeOffer { sha256, size_bytes, signature, uploaded_to: String::new(), other_architectures })
+}
+
+fn check_limits(size_bytes: u64, signature: Option<&str>) -> Result<(), Status> {
+    if !(1..=MAX_BINARY_BYTES).contains(&size_bytes) {
+        return Err(Status::bad_request(format!("sizeBytes must be 1 to {MAX_BINARY_BYTES}")));
+    }
+    if signature.is_some_and(|signature| signature.len() > MAX_SIGNATURE_BYTES) {
+        return Err(Status::bad_request(format!("a signature is limited to {MAX_SIGNATURE_BYTES} bytes")));
+    }
+    Ok(())
 }
