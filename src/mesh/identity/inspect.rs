@@ -31,6 +31,11 @@ pub struct Certificate {
 }
 
 impl Certificate {
+    /// Whether it becomes valid only in over an hour, as when it was issued while the clock was ahead.
+    pub(super) fn is_postdated(&self, now: Timestamp) -> bool {
+        self.not_before.since(now) > std::time::Duration::from_hours(1)
+    }
+
     /// The member of the mesh that it names; `None` where it is not a member's.
     pub fn node(&self) -> Option<NodeId> {
         self.node_at_api().filter(|_| !self.leaf.api_only)

@@ -99,6 +99,7 @@ impl Identity {
         says(SERVER, server)
             && says(CA, &STANDARD.encode(self.bundle().pem()))
             && due > now
+            && !told.is_postdated(self.revoked_users.issue_time(told.user(), now))
             && has_current_issuer
             && !is_revoked
     }

@@ -189,8 +189,8 @@ impl LiveIdentity {
 
     /// Whether the API's certificate here will do: it has these names, and is not to be renewed yet.
     pub fn api_will_do(&self, names: &ApiNames, fraction: f64, now: Timestamp) -> bool {
-        let named = self.shared.state().api.as_ref().is_some_and(|api| api.told.leaf == Leaf::api(names));
-        named && self.api_is_fresh(fraction, now)
+        let fits = |certificate: &Certificate| certificate.leaf == Leaf::api(names) && !certificate.is_postdated(now);
+        self.shared.state().api.as_ref().is_some_and(|api| fits(&api.told)) && self.api_is_fresh(fraction, now)
     }
 
     /// Whether the API certificate here has the DNS names of `names` and no others, and at least its addresses.

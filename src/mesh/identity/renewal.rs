@@ -84,10 +84,14 @@ impl Renewal {
         let mut rng = self.world.entropy.fork();
         let mut changes = self.live.changes();
         let (mut jitter, mut failures) = (rng.random::<f64>(), 0);
+        // A node that returns keeps its key. A regular renewal follows, because the time limit for the next return counts
+        // from the last new key.
+        let mut has_returned = false;
         loop {
             let now = self.world.clock.now();
             let due = self.due(now, jitter);
-            if due > now {
+            let is_invalid = self.is_invalid(now);
+            if due > now && !is_invalid && !has_returned {
                 let timer = WallTimer::after(due.since(now).min(LOOK_AGAIN), now);
                 tokio::select! {
                     biased;
@@ -100,6 +104,7 @@ impl Renewal {
             match self.renew().await {
                 Ok(()) => {
                     (jitter, failures) = (rng.random(), 0);
+                    has_returned = is_invalid;
                     tokio::time::sleep(PAUSE).await;
                 }
                 Err(error) => {
@@ -117,7 +122,7 @@ impl Renewal {
     /// The reason, where the certificate that is there stays.
     pub async fn renew(&self) -> Result<(), String> {
         let name = self.live.name().to_string();
-        let (key_pem, certificate_pem) = if self.live.certificate().not_after <= self.world.clock.now() {
+        let (key_pem, certificate_pem) = if self.is_invalid(self.world.clock.now()) {
             let key_pem = self.identity.lock().node().key_pem.clone();
             let csr_pem = request_for(&key_pem).map_err(|error| error.to_string())?;
             (key_pem, self.signer.take_back(NodeRequest { name, csr_pem }).await?)
@@ -128,6 +133,14 @@ impl Renewal {
         let credential = Credential { certificate_pem, key_pem };
         self.identity.lock().renew(credential.clone()).map_err(|error| error.to_string())?;
         self.live.renew(&credential).map_err(|error| error.to_string())
+    }
+
+    /// Whether the certificate has expired, or was issued while the clock was ahead.
+    fn is_invalid(&self, now: Timestamp) -> bool {
+        let certificate = self.live.certificate();
+        // If the clock is behind instead, a new certificate must not fall under an earlier removal of this name.
+        certificate.not_after <= now
+            || (certificate.is_postdated(now) && !self.live.revocations().refuse(self.live.name(), now))
     }
 
     fn due(&self, now: Timestamp, jitter: f64) -> Timestamp {

@@ -265,6 +265,8 @@ fn the_admin_kubeconfig_is_renewed_in_time_and_where_it_says_something_else() {
     let first = keep(&identity, "https://a", NOW);
     assert_eq!(keep(&identity, "https://a", NOW + DAY * 200), first);
     assert_ne!(keep(&identity, "https://a", NOW + DAY * 300), first, "it expires soon");
+    let postdated = keep(&identity, "https://a", NOW + DAY * 900);
+    assert_ne!(keep(&identity, "https://a", NOW + DAY * 300), postdated, "the clock was ahead");
     let moved = keep(&identity, "https://b", NOW);
     identity.generate_successor(NOW).unwrap();
     let both = keep(&identity, "https://b", NOW);

@@ -90,15 +90,22 @@ async fn a_new_signing_authority_renews_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn certificate_is_renewed_within_seconds_of_a_clock_step() {
+async fn certificate_and_key_are_replaced_after_a_clock_step_and_its_correction() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut renewal, signer) = renewal(&dir.path().join("pki"), 0);
+    let (mut renewal, _) = renewal(&dir.path().join("pki"), 0);
     let clock = Arc::new(VirtualClock::starting_at(NOW));
     renewal.world.clock = clock.clone();
-    let mut running = Box::pin(renewal.run());
+    let (identity, world) = (renewal.identity.clone(), renewal.world.clone());
+    renewal.signer = Arc::new(OwnAuthority { identity, lifetimes: renewal.lifetimes, world });
+    let key = || renewal.identity.lock().node().key_pem.clone();
+    let mut running = Box::pin(renewal.clone().run());
     let _ = tokio::time::timeout(Duration::from_secs(5), &mut running).await;
-    assert_eq!(signer.asked.load(Ordering::Relaxed), 0);
-    clock.step(30 * 86_400);
-    let _ = tokio::time::timeout(shoal_world::wall_timer::CHECK_INTERVAL, &mut running).await;
-    assert_ne!(signer.asked.load(Ordering::Relaxed), 0);
+    for (days, within) in [(30, PAUSE * 3), (-30, LOOK_AGAIN + PAUSE * 3)] {
+        let old_key = key();
+        clock.step(days * 86_400);
+        let _ = tokio::time::timeout(within, &mut running).await;
+        let certificate = renewal.live.certificate();
+        assert!((certificate.not_before..certificate.not_after).contains(&renewal.world.clock.now()), "{days} days");
+        assert_ne!(key(), old_key, "{days} days");
+    }
 }
