@@ -23,6 +23,8 @@ mod edge;
 mod encryption;
 mod five_nodes;
 mod gateway;
+#[cfg(test)]
+mod graceful_restart;
 mod guestbook;
 mod harness;
 mod host_network;

@@ -29,6 +29,7 @@ pub mod resizer;
 pub mod service;
 pub mod settings;
 pub mod sleep;
+pub mod stopping;
 pub mod supervisor;
 #[cfg(test)]
 mod testing;

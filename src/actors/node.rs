@@ -4,6 +4,7 @@
 //! `joining`, `rejoin` how it gets one, `restart` how it asks for a new beginning.
 
 pub mod boot;
+mod drain;
 mod folders;
 mod followed;
 pub mod history;
@@ -45,6 +46,7 @@ use super::control::{self, Control};
 use super::executor::{Authorized, Executor};
 use super::reach::{self, PodStreams, Reach};
 use super::service::Service as Task;
+use super::stopping::StoppingNodes;
 use super::supervisor::{self, Child, Supervisor};
 use shoal_api::credentials::tokens::ServiceAccountTokens;
 use shoal_api::gateway::NodeGateway;
@@ -95,6 +97,8 @@ pub struct Core {
     pub placement: Arc<LeaderLease>,
     /// Runs the autoscalers' loops while this node leads.
     pub autoscalers: Arc<AutoscalerHost>,
+    /// The nodes that have announced their shutdown; `None` without a mesh.
+    pub stopping: Option<Arc<StoppingNodes>>,
 }
 
 /// A node that runs.
@@ -112,6 +116,7 @@ pub struct Node {
     /// The supervised tasks of the node process.
     pub tasks: Tasks,
     agent: AgentServices,
+    stopping: Option<Arc<StoppingNodes>>,
     root: ActorRef<supervisor::Message>,
     tree: Mutex<Option<JoinHandle<()>>>,
     ended: watch::Receiver<bool>,
@@ -142,7 +147,8 @@ impl Node {
         let tokens = ServiceAccountTokens::new(Arc::clone(&registry));
         let objects = (Arc::clone(&cache), parts.store.clone());
         let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer), objects });
-        let gateway = gateway(&parts, &doors);
+        let stopping = parts.mesh.as_ref().map(StoppingNodes::serve);
+        let gateway = gateway(&parts, &doors, stopping.clone());
         let service = Service::new(registry.clone(), gateway.clone(), authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
         let placed_as = parts.mesh.as_ref().map(|_| &*parts.agent.name);
@@ -162,7 +168,9 @@ impl Node {
             issuer: LeaderLease::new(placement::ISSUER),
             placement: LeaderLease::new(placement::PLACEMENT),
             autoscalers: AutoscalerHost::new(placed_as, &service, &cache, gateway, parts.guard.clone()),
+            stopping: stopping.clone(),
         };
+        export_pods(&parts, &core);
         let mut children = more(&core);
         core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
         children.extend([replica(&parts.store), followed::child(&cache, &parts.store, &doors)]);
@@ -171,11 +179,7 @@ impl Node {
         children.extend(super::aggregation::child(&service, &cache, placed_as));
         children.extend(agent_children(&doors, parts.mesh.as_ref()));
         let (root, tree) = Actor::spawn(None, Supervisor, (parts.world.tasks.clone(), children)).await?;
-        let (end, ended) = watch::channel(false);
-        let tree = spawn_bounded(async move {
-            let _ = tree.await;
-            end.send_replace(true);
-        });
+        let (tree, ended) = observe_end(tree);
         Ok(Self {
             service,
             store: parts.store,
@@ -184,6 +188,7 @@ impl Node {
             shutdown: Arc::clone(&doors.shutdown),
             tasks: parts.world.tasks.clone(),
             agent: doors,
+            stopping,
             root,
             tree: Mutex::new(Some(tree)),
             ended,
@@ -222,6 +227,13 @@ impl Node {
         self.agent.deadline_services().extend_fence_deadlines(self.cache.failure_policy().restart_grace).await;
     }
 
+    /// Finishes the API requests in flight, closes the API and transfers the leadership. Call [`Node::stop`] next.
+    pub async fn drain_api(&self) {
+        if let Some(stopping) = &self.stopping {
+            Box::pin(drain::run(&self.service.drain, &self.store, stopping)).await;
+        }
+    }
+
     /// Hands over the lead of the store where it has it, stops every actor and closes the store. Containers go on.
     pub async fn stop(&self) {
         // While the way to the others is still there.
@@ -237,6 +249,16 @@ impl Node {
         self.service.registry.audit().close().await;
         self.agent.history.close().await;
     }
+}
+
+/// Returns a task that ends with `tree`, and whether it has ended.
+fn observe_end(tree: JoinHandle<()>) -> (JoinHandle<()>, watch::Receiver<bool>) {
+    let (end, ended) = watch::channel(false);
+    let task = spawn_bounded(async move {
+        let _ = tree.await;
+        end.send_replace(true);
+    });
+    (task, ended)
 }
 
 fn is_ready(node: &k8s_openapi::api::core::v1::Node) -> bool {
@@ -304,17 +326,18 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
     }
 }
 
-/// Reaches pods here, and, with a mesh, on every node; then others reach those that are here.
-fn gateway(parts: &NodeParts, doors: &AgentServices) -> Arc<dyn NodeGateway> {
+/// Reaches pods here, and, with a mesh, on every node.
+fn gateway(parts: &NodeParts, doors: &AgentServices, stopping: Option<Arc<StoppingNodes>>) -> Arc<dyn NodeGateway> {
     let here: Arc<dyn NodeGateway> = Arc::new(doors.gateway());
     let Some(mesh) = &parts.mesh else { return here };
-    mesh.exports().serve_streams(
-        reach::PODS,
-        reach::VERSION..=reach::VERSION,
-        senders::PODS,
-        PodStreams::new(here.clone()),
-    );
-    Reach::new(&parts.agent.name, here, mesh.clone())
+    Reach::new(&parts.agent.name, here, mesh.clone(), stopping)
+}
+
+/// Lets the voters reach this node's pods.
+fn export_pods(parts: &NodeParts, core: &Core) {
+    let Some(mesh) = &parts.mesh else { return };
+    let pods = PodStreams::new(core.local_gateway.clone(), core.service.drain.clone());
+    mesh.exports().serve_streams(reach::PODS, reach::VERSION..=reach::VERSION, senders::PODS, pods);
 }
 
 fn agent_children(agent: &AgentServices, mesh: Option<&Mesh>) -> Vec<Child> {

@@ -22,11 +22,12 @@ use ractor::ActorProcessingErr;
 use rustls::pki_types::CertificateDer;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::tickets::{Announce, Announcements, Tickets};
 use super::service::Service as Task;
+use super::stopping::StoppingNodes;
 use super::supervisor::Child;
 use shoal_api::credentials::authn::ConnectionOrigin;
 use shoal_api::server::listen::route::{MARK, Route, Routes, Ticket};
@@ -49,6 +50,8 @@ use shoal_world::tick;
 const ATTEMPT: Duration = Duration::from_millis(1500);
 /// The next node is tried as well when those before have not answered for this long.
 const STAGGER: Duration = Duration::from_millis(150);
+/// How long a connection waits for a voter that may be restarting. client-go allows 10 s for its TLS handshake.
+const RESTART_WAIT: Duration = Duration::from_secs(6);
 /// How often is looked whether this node still votes, and whether connections to others still lead somewhere.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The same on a worker, for which only changes of the members matter.
@@ -69,12 +72,20 @@ pub struct PassThrough {
     cut_off: Group,
     /// By node, what ends the connections to it.
     carried: Mutex<BTreeMap<NodeId, CancellationToken>>,
+    stopping: Option<Arc<StoppingNodes>>,
     stop: CancellationToken,
 }
 
 impl PassThrough {
     /// Routes that end at the latest with `stop`. Other nodes may announce connections from here on.
-    pub fn new(store: Store, mesh: Mesh, live: LiveIdentity, world: World, stop: &CancellationToken) -> Arc<Self> {
+    pub fn new(
+        store: Store,
+        mesh: Mesh,
+        live: LiveIdentity,
+        world: World,
+        stopping: Option<Arc<StoppingNodes>>,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
         let routes = Arc::new(Self {
             store,
             mesh,
@@ -84,6 +95,7 @@ impl PassThrough {
             voting: Group::new(stop),
             cut_off: Group::new(stop),
             carried: Mutex::default(),
+            stopping,
             stop: stop.clone(),
         });
         routes.mesh.exports().serve::<Announcements>(Announcements::ACTOR, routes.clone());
@@ -229,6 +241,7 @@ impl Routes for PassThrough {
         if let Some(until) = self.here() {
             return Route::Here(until);
         }
+        let deadline = Instant::now() + RESTART_WAIT;
         let mut found = self.upstream(self.voters(), client.address).await;
         if found.is_none() && self.is_standby() {
             return Route::Here(self.cut_off.enter());
@@ -236,6 +249,10 @@ impl Routes for PassThrough {
         // What another node has passed on already is passed on to voters only: there are no circles.
         if found.is_none() && client.via.is_none() {
             found = self.upstream(self.standbys(), client.address).await;
+        }
+        while found.is_none() && Instant::now() < deadline {
+            sleep(STAGGER).await;
+            found = self.upstream(self.voters(), client.address).await;
         }
         match found {
             Some((node, stream)) => Route::There(stream, self.until_lost(&node)),
@@ -257,6 +274,13 @@ impl Routes for PassThrough {
             if view.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
+        }
+    }
+
+    async fn until_proxy_closes(&self, client: &ConnectionOrigin) {
+        match (&self.stopping, &client.via) {
+            (Some(stopping), Some(proxy)) => stopping.until_closed(proxy).await,
+            _ => std::future::pending().await,
         }
     }
 

@@ -14,12 +14,16 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::io::AsyncWriteExt as _;
+use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::container_request::{ContainerRequest, What};
 use super::refused::RefusedStatus;
+use super::stopping::{NOTICE_LIFETIME, StopPhase, StoppingNodes};
 use shoal_api::gateway::{ContainerRef, LogOptions, NodeGateway, PodConnection};
 use shoal_api::handlers::image_upload::{UploadState, UploadStep};
+use shoal_api::request::drain::ApiDrain;
 use shoal_kube::status::{Reason, Status};
 use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::fabric::Duplex;
@@ -34,27 +38,48 @@ pub const PODS: &str = "pods";
 pub const VERSION: u16 = 1;
 /// How long a node may take to say whether it has the container.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The interval at which a request checks whether a restarting node is back.
+const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a stopping node stays after the end of a stream. Closing the mesh discards the data that is not yet sent.
+const FLUSH_DELAY: Duration = Duration::from_millis(200);
 
 /// Reaches pods where they run.
 pub struct Reach {
     node: String,
     here: Arc<dyn NodeGateway>,
     mesh: Mesh,
+    stopping: Option<Arc<StoppingNodes>>,
 }
 
 impl Reach {
-    /// A gateway of `node`, whose own pods `here` reaches.
-    pub fn new(node: &str, here: Arc<dyn NodeGateway>, mesh: Mesh) -> Arc<Self> {
-        Arc::new(Self { node: node.into(), here, mesh })
+    /// A gateway of `node`, whose own pods `here` reaches. Requests for a node in `stopping` wait for its restart.
+    pub fn new(node: &str, here: Arc<dyn NodeGateway>, mesh: Mesh, stopping: Option<Arc<StoppingNodes>>) -> Arc<Self> {
+        Arc::new(Self { node: node.into(), here, mesh, stopping })
     }
 
     async fn ask(&self, container: &ContainerRef, what: What) -> Result<Duplex, Status> {
         let header = container_request::encode(&ContainerRequest::new(container, what))?;
         let to = Address::new(&NodeId(container.node.as_str().into()), PODS);
-        let opened = self.mesh.open(&to, Class::Bulk, VERSION, header, PATIENCE).await;
+        let opened = self.open(&to, header).await;
         let (grant, duplex) = opened.map_err(|failure| unreachable(&container.node, &failure))?;
         container_request::decode::<Result<(), RefusedStatus>>(&grant)?.map_err(Status::from)?;
         Ok(duplex)
+    }
+
+    async fn open(&self, to: &Address, header: Bytes) -> Result<(Bytes, Duplex), CallError> {
+        let deadline = Instant::now() + NOTICE_LIFETIME;
+        let phase = || self.stopping.as_ref()?.phase(&to.node).filter(|_| Instant::now() < deadline);
+        loop {
+            // The outcome of a request to an exiting process would be unknown, so it could not be repeated.
+            if phase() != Some(StopPhase::Closed) {
+                match self.mesh.open(to, Class::Bulk, VERSION, header.clone(), PATIENCE).await {
+                    Err(CallError::Unreachable(_) | CallError::Refused(Rejection::Busy | Rejection::UnknownActor(_)))
+                        if phase().is_some() => {}
+                    opened => return opened,
+                }
+            }
+            sleep(RESTART_POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -137,12 +162,13 @@ pub fn reads(header: &[u8]) -> bool {
 /// Serves this node's pods to other nodes.
 pub struct PodStreams {
     here: Arc<dyn NodeGateway>,
+    drain: Arc<ApiDrain>,
 }
 
 impl PodStreams {
     /// Serves what `here` reaches.
-    pub fn new(here: Arc<dyn NodeGateway>) -> Arc<Self> {
-        Arc::new(Self { here })
+    pub fn new(here: Arc<dyn NodeGateway>, drain: Arc<ApiDrain>) -> Arc<Self> {
+        Arc::new(Self { here, drain })
     }
 }
 
@@ -151,6 +177,10 @@ impl Streams for PodStreams {
     async fn open(&self, _: &NodeId, _: u16, header: Bytes) -> Result<Box<dyn Stream>, Rejection> {
         let ask: ContainerRequest =
             container_request::decode(&header).map_err(|status| Rejection::UnknownMessage(status.message))?;
+        let in_flight = ask.what.is_finite().then(|| self.drain.track_request());
+        if self.drain.closing().is_cancelled() {
+            return Err(Rejection::Busy);
+        }
         let container = ask.container();
         let served = match &ask.what {
             What::Logs(options) => self.here.logs(&container, &options.into()).await.map(Served::Logs),
@@ -160,7 +190,7 @@ impl Streams for PodStreams {
             What::Connect(port) => self.here.connect(&container, *port).await.map(Served::Connection),
             What::UploadImage(step, length) => Ok(Served::Upload(Arc::clone(&self.here), *step, *length)),
         };
-        Ok(Box::new(Granted(Some(served))))
+        Ok(Box::new(Granted { served: Some(served), in_flight, drain: Arc::clone(&self.drain) }))
     }
 }
 
@@ -172,12 +202,16 @@ enum Served {
     Upload(Arc<dyn NodeGateway>, UploadStep, usize),
 }
 
-struct Granted(Option<Result<Served, Status>>);
+struct Granted {
+    served: Option<Result<Served, Status>>,
+    in_flight: Option<TaskTrackerToken>,
+    drain: Arc<ApiDrain>,
+}
 
 #[async_trait]
 impl Stream for Granted {
     fn grant(&mut self) -> Bytes {
-        let verdict: Result<(), RefusedStatus> = match &self.0 {
+        let verdict: Result<(), RefusedStatus> = match &self.served {
             Some(Err(status)) => Err(status.into()),
             _ => Ok(()),
         };
@@ -185,7 +219,7 @@ impl Stream for Granted {
     }
 
     async fn serve(mut self: Box<Self>, duplex: Duplex) {
-        match self.0.take() {
+        match self.served.take() {
             Some(Ok(Served::Logs(stream))) => logs(stream, duplex).await,
             Some(Ok(Served::Session(session))) => session::serve(session, duplex).await,
             Some(Ok(Served::Upload(here, step, length))) => image_upload::serve(&*here, step, length, duplex).await,
@@ -196,6 +230,9 @@ impl Stream for Granted {
             }
             // The grant says why not; it has arrived once the stream has ended in order.
             _ => drop({ duplex }.send.shutdown().await),
+        }
+        if self.in_flight.is_some() && self.drain.has_begun() {
+            sleep(FLUSH_DELAY).await;
         }
     }
 }

@@ -3,6 +3,7 @@
 pub mod body;
 pub mod cookies;
 pub(crate) mod deadline;
+pub mod drain;
 pub mod headers;
 pub mod incoming;
 pub(crate) mod parameters;

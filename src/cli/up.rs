@@ -124,7 +124,7 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
             () = &mut control => {
                 record_departure(&name, &data);
                 eprintln!("stopping; containers keep running (`shoal down` stops them)");
-                node.stop().await;
+                node.drain_and_stop().await;
                 stop_edge(run);
                 return Ok(None);
             }
@@ -145,10 +145,12 @@ async fn serve(settings: NodeSettings, run: &Path) -> Result<Option<Restart>, Fa
         return Ok(None);
     }
     eprintln!("stopping; containers keep running (`shoal down` stops them)");
-    if !super::down::marker::DownMarker::take(run) {
+    if super::down::marker::DownMarker::take(run) {
+        node.drain_and_stop().await;
+    } else {
         node.prepare_restart().await;
+        node.stop().await;
     }
-    node.stop().await;
     Ok(None)
 }
 

@@ -19,6 +19,8 @@ pub const REPORTS: Senders = Senders::Members;
 pub const COMMANDS: Senders = Senders::Members;
 /// Who may pass clients of the API on to this node. Where it says that they are is for logs and limits.
 pub const API_CLIENTS: Senders = Senders::Members;
+/// Nodes that may announce their own shutdown.
+pub const STOP_NOTICES: Senders = Senders::Members;
 /// Who may read logs of this node's pods and run programs in them: the API of a voter has authorized it.
 pub const PODS: Senders = Senders::Voters;
 

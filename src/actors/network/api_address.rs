@@ -13,6 +13,8 @@ use tokio::time::{Instant, sleep};
 use crate::service::Service as Task;
 use crate::settings::LiveSettings;
 use crate::supervisor::Child;
+use shoal_api::request::drain::ApiDrain;
+use shoal_api::server::listen::ConnectionSender;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::member::Life;
@@ -45,6 +47,10 @@ pub struct ApiAddress {
     pub mesh: Mesh,
     /// The node's link.
     pub link: Arc<LinkAddresses>,
+    /// Serves the connections to the address if the API does not listen there.
+    pub api: ConnectionSender,
+    /// The graceful shutdown of the API.
+    pub drain: Arc<ApiDrain>,
 }
 
 impl ApiAddress {
@@ -58,7 +64,7 @@ impl ApiAddress {
         let settings = self.live.current();
         tokio::select! {
             result = self.hold(&publish) => result,
-            result = forward::run(held, settings.listen, settings.address) => Ok(result?),
+            result = forward::run(held, settings.listen, &self.api, &self.drain) => Ok(result?),
         }
     }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use super::remembered::Remembered;
 use super::restart::Restarts;
-use super::{Node, NodeParts, joining, rejoin, remembered};
+use super::{Core, Node, NodeParts, joining, rejoin, remembered};
 use crate::control::guard::ControllerGuard;
 use crate::agent::ImagePuller;
 use crate::agent::parts::NodeSettings as AgentSettings;
@@ -38,7 +38,7 @@ use membership::NodeMembership;
 use platform::Platform;
 use renumber::Renumbering;
 use shoal_api::server::listen::{self, Listeners};
-use shoal_api::server::service::{RequestLimits, Service};
+use shoal_api::server::service::RequestLimits;
 use shoal_kube::schema;
 use shoal_mesh::{identity, quic};
 use shoal_model::{CollectTree as _, Revision};
@@ -54,6 +54,9 @@ use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
 use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 pub use shoal_model::well_known::ADMIN_KUBECONFIG;
+
+/// How long the API waits for the object cache, which stays empty while the store is outdated.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a node did not start. Nothing that ran before was touched.
 #[derive(Debug, thiserror::Error)]
@@ -208,17 +211,16 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
     let node = Node::assemble(parts, |core| {
         access.install(&core.service, settings);
         children.push(layers.child(core, &place, &body.mesh, &world));
-        children.extend(link.map(|link| layers.api_address(core, &body.mesh, link)));
+        children.extend(link.map(|link| layers.api_address(core, &body.mesh, link, body.listeners.sender())));
         children.extend(share.children(core, &body));
         children.extend(super::folders::children(core, settings));
         children.extend(super::history::children(core, &settings.data, settings.history_max_bytes));
         children.extend(super::undo::children(&core.registry, ground.volumes.local(), &settings.live()));
         children.extend(crate::acme::children(&core.autoscalers, &core.service));
-        let store = core.registry.store();
-        let ways = PassThrough::new(store.clone(), body.mesh.clone(), body.live.clone(), world, &core.service.stop);
+        let ways = routes(core, &body, world);
         children.push(ways.clone().child(core.cache.clone()));
-        children.push(serve(body.listeners.with_routes(ways), &core.service));
-        children.push(relieve(store, settings.control.slow_disk));
+        children.push(serve(body.listeners.with_routes(ways), core));
+        children.push(relieve(core.registry.store(), settings.control.slow_disk));
         children.push(Task::essential("netlink", || async { Err(netlink_task::failure().await.into()) }));
         children
     });
@@ -376,14 +378,25 @@ fn relieve(store: &Store, slow_disk: Duration) -> Child {
     })
 }
 
+fn routes(core: &Core, body: &mesh_stack::MeshStack, world: World) -> Arc<PassThrough> {
+    let store = core.registry.store().clone();
+    PassThrough::new(store, body.mesh.clone(), body.live.clone(), world, core.stopping.clone(), &core.service.stop)
+}
+
 /// The API's listeners as a child: bound once, so that a restart of the child can only mean the end.
-fn serve(listeners: Listeners, service: &Arc<Service>) -> Child {
+fn serve(listeners: Listeners, core: &Core) -> Child {
     let listeners = Arc::new(parking_lot::Mutex::new(Some(listeners)));
-    let service = service.clone();
+    let service = core.service.clone();
+    let cache = core.cache.clone();
     Task::essential("api", move || {
         let (listeners, service) = (listeners.lock().take(), service.clone());
+        let cache = cache.clone();
         async move {
             let listeners = listeners.ok_or("the API listeners have stopped")?;
+            // Clients are waiting in the accept queue. With an empty cache, RBAC would deny their requests.
+            if !service.registry.store().is_worker() {
+                let _ = tokio::time::timeout(CACHE_TIMEOUT, cache.reached(Revision(1))).await;
+            }
             listeners.serve(service.clone(), service.stop.clone()).await;
             Ok(())
         }

@@ -81,6 +81,18 @@ impl ContainerRequest {
     }
 }
 
+impl What {
+    /// Whether the stream usually ends on its own, so that a graceful shutdown waits for it.
+    pub fn is_finite(&self) -> bool {
+        match self {
+            Self::Logs(logs) => !logs.follow,
+            Self::Exec(exec) => !exec.tty,
+            Self::Read(_) | Self::UploadImage(..) => true,
+            Self::Attach(_) | Self::Connect(_) => false,
+        }
+    }
+}
+
 impl From<&LogOptions> for Logs {
     fn from(options: &LogOptions) -> Self {
         let LogOptions { follow, previous, attempt, timestamps, tail_lines, since, limit_bytes } = options.clone();

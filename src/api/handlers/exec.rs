@@ -55,7 +55,7 @@ pub async fn serve(
         wants.stderr &= !spec.tty;
     }
     let (upgrade, response) = upgrade(&mut incoming, &WEB_SOCKETS, &SPDY)?;
-    let hold = streams.hold(&incoming)?;
+    let hold = if attaches || spec.tty { streams.hold(&incoming) } else { streams.hold_finite(&incoming) }?;
     // A command that cannot be started is told on the session's own channel: clients take a refused upgrade for a
     // server without WebSocket, and would ask again in another way.
     let gateway = Arc::clone(gateway);

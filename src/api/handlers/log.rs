@@ -28,7 +28,7 @@ pub async fn serve(
     let query = &incoming.query;
     if deleted_logs::is_requested(query) {
         let options = options(target.name.as_deref().unwrap_or_default(), query, registry.world().clock.now())?;
-        return deleted_logs::serve(registry, gateway, streams.hold(&incoming)?, target, query, options).await;
+        return deleted_logs::serve(registry, gateway, streams.hold_finite(&incoming)?, target, query, options).await;
     }
     let pod = PodView::read(registry, target).await?;
     let mut options = options(pod.name(), query, registry.world().clock.now())?;
@@ -37,7 +37,7 @@ pub async fn serve(
         return Ok(answer::typed(PLAIN, body::empty()));
     }
     options.attempt = pod.attempt(&container.container, options.previous)?;
-    let hold = streams.hold(&incoming)?;
+    let hold = if options.follow { streams.hold(&incoming) } else { streams.hold_finite(&incoming) }?;
     let lines = gateway.logs(&container, &options).await?;
     Ok(answer::typed(PLAIN, body::stream(hold.attach(lines))))
 }

@@ -43,7 +43,7 @@ pub async fn own_logs(
     if !incoming.is_read() {
         return Err(Status::new(Reason::MethodNotAllowed, "logs support only read requests"));
     }
-    let hold = streams.hold(&incoming)?;
+    let hold = streams.hold_finite(&incoming)?;
     read(gateway, hold, "", incoming.path.trim_matches('/')).await
 }
 

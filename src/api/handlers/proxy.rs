@@ -51,7 +51,7 @@ pub async fn serve(
     }
     let below = target.below.as_deref().unwrap_or_default();
     let Backend { address, is_tls } = find(registry, endpoints, target).await?;
-    let hold = streams.hold(&incoming)?;
+    let hold = streams.hold_finite(&incoming)?;
     let upgraded = upgrades.then(|| streams.hold(&incoming)).transpose()?;
     let unreachable = |why: &dyn std::fmt::Display| {
         Status::new(Reason::ServiceUnavailable, format!("error trying to reach service: {why}"))

@@ -91,7 +91,7 @@ pub async fn watch(
     encoding: WatchEncoding,
 ) -> Result<ApiResponse, Status> {
     let options = WatchOptions::from_query(&incoming.query)?;
-    let StreamHold { share, gauge, stop, .. } = streams.hold(&incoming)?;
+    let StreamHold { share, gauge, stop, closing, .. } = streams.hold(&incoming)?;
     let events = registry.watch(&target.resource, &target.namespace, target.name.as_deref(), &options).await?;
     let stale = events.stale;
     let WatchEncoding { accepted, table, messages, frames } = encoding;
@@ -112,6 +112,7 @@ pub async fn watch(
         let _held = &share;
         line
     });
+    let lines = futures::StreamExt::take_until(lines, closing.cancelled_owned());
     let mut response = answer::typed(media, body::stream(lines));
     if options.initial_events == Some(true) {
         response.extensions_mut().insert(StreamingList);

@@ -124,7 +124,7 @@ impl ResourceHandlers {
     /// Serves a node's pod list from the store, and every other path from the node.
     async fn node_proxy(&self, target: &RequestTarget, incoming: Incoming) -> Result<Response<Body>, Status> {
         let (node, path) = node_proxy::resolve(&self.registry, target, &incoming.method).await?;
-        let hold = self.streams.hold(&incoming)?;
+        let hold = self.streams.hold_finite(&incoming)?;
         if path != "pods" {
             return node_proxy::read(&*self.gateway, hold, node, &path).await;
         }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt as _};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::filters::user_shares::{UserShare, UserShares};
 use crate::metrics::{GaugeGuard, Metrics};
+use crate::request::drain::ApiDrain;
 use crate::request::incoming::Incoming;
 use shoal_kube::status::Status;
 use shoal_registry::audit::AuditRecord;
@@ -20,12 +22,14 @@ pub struct OpenStreams {
     pub metrics: Metrics,
     /// Cancelled when the server stops.
     pub stop: CancellationToken,
+    /// The graceful shutdown.
+    pub drain: Arc<ApiDrain>,
     /// The tasks that serve upgraded connections.
     pub sessions: TaskTracker,
 }
 
 impl OpenStreams {
-    /// Reserves one stream. Call it before any work for the stream starts.
+    /// Reserves one stream. Call it before any work for the stream starts. A graceful shutdown ends the stream.
     ///
     /// # Errors
     /// 429 if the user has too many streams.
@@ -34,10 +38,19 @@ impl OpenStreams {
             share: self.shares.take(&incoming.caller.identity, 1)?,
             gauge: self.metrics.hold_stream(),
             stop: self.stop_token(incoming),
+            closing: incoming.peer.closing.as_ref().map(CancellationToken::child_token).unwrap_or_default(),
+            request: None,
             sessions: self.sessions.clone(),
             audit: incoming.audit.clone(),
             stop_guard: incoming.peer.until_guard.clone(),
         })
+    }
+
+    /// Like [`Self::hold`], for a stream that usually ends on its own. A graceful shutdown waits for it during one phase.
+    pub fn hold_finite(&self, incoming: &Incoming) -> Result<StreamHold, Status> {
+        let request = Some(self.drain.track_request());
+        let closing = if self.drain.has_begun() { CancellationToken::new() } else { self.drain.closing() };
+        Ok(StreamHold { closing, request, ..self.hold(incoming)? })
     }
 
     /// Returns a token that is cancelled when the client's credentials become invalid or the server stops.
@@ -54,6 +67,9 @@ pub struct StreamHold {
     pub gauge: GaugeGuard,
     /// See [`OpenStreams::stop_token`].
     pub stop: CancellationToken,
+    /// Cancelled when a graceful shutdown ends the stream.
+    pub closing: CancellationToken,
+    request: Option<TaskTrackerToken>,
     sessions: TaskTracker,
     /// Keeps the audit record open during a session.
     audit: AuditRecord,
@@ -64,20 +80,25 @@ pub struct StreamHold {
 impl StreamHold {
     /// Runs `work` in the background until it ends or the stream is stopped.
     pub fn run(self, work: impl Future<Output = ()> + Send + 'static) {
-        let Self { share, gauge, stop, sessions, audit, stop_guard } = self;
+        let Self { share, gauge, stop, closing, request, sessions, audit, stop_guard } = self;
         sessions.spawn(async move {
-            let _held = (share, gauge, audit, stop_guard);
-            stop.run_until_cancelled(work).await;
+            let _held = (share, gauge, request, audit, stop_guard);
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = closing.cancelled() => {}
+                () = work => {}
+            }
         });
     }
 
     /// Keeps the reservation as long as `body` exists, and ends `body` when the stream is stopped.
     pub fn attach<S: Stream>(self, body: S) -> impl Stream<Item = S::Item> + use<S> {
-        let held = (self.share, self.gauge);
+        let held = (self.share, self.gauge, self.request);
         let body = body.map(move |chunk| {
             let _held = &held;
             chunk
         });
-        body.take_until(self.stop.cancelled_owned())
+        body.take_until(self.stop.cancelled_owned()).take_until(self.closing.cancelled_owned())
     }
 }

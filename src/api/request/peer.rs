@@ -30,6 +30,8 @@ pub struct Peer {
     pub until: Option<CancellationToken>,
     /// Set if `until` belongs to one request. It cancels `until` once the request and its session have dropped it.
     pub until_guard: Option<Arc<DropGuard>>,
+    /// Cancelled when a graceful shutdown closes its connection; `None` inside the process.
+    pub closing: Option<CancellationToken>,
 }
 
 impl Peer {

@@ -6,6 +6,7 @@
 
 mod batch;
 mod certificate;
+mod closing;
 pub mod kubelet;
 mod limits;
 mod pass;
@@ -33,13 +34,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::batch::{BatchedStream, RequestExecutor};
 use self::certificate::ConnectedClient;
+use self::closing::{GracefulClose, TrackedBody};
 use self::limits::{DRAIN_TIMEOUT, HEAD_TIMEOUT, MAX_HEAD_BYTES};
 use self::revocable::Revocable;
 use self::route::{Always, Route, Routes};
@@ -63,6 +65,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_STREAMS: u32 = 250;
 /// How long to wait before accepting again when the system has no room for a connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Takes nonblocking connections that another listener has accepted, each with the address of its client.
+pub type ConnectionSender = mpsc::Sender<(std::net::TcpStream, SocketAddr)>;
 
 /// Where to listen, and how much.
 #[derive(Debug, Clone)]
@@ -90,6 +95,8 @@ pub enum Error {
 /// Bound sockets, not yet serving: what can fail has not failed.
 pub struct Listeners {
     tcp: TcpListener,
+    sender: ConnectionSender,
+    received: Mutex<mpsc::Receiver<(std::net::TcpStream, SocketAddr)>>,
     http3: Option<mpsc::Receiver<quinn::Connection>>,
     acceptor: TlsAcceptor,
     room: Arc<Room>,
@@ -104,13 +111,19 @@ pub async fn bind(config: &ListenConfig, tls: rustls::ServerConfig) -> Result<Li
     let tcp = TcpListener::bind(config.address).await.map_err(failed)?;
     let address = tcp.local_addr().map_err(failed)?;
     let room = Room::new(config.connections);
-    Ok(Listeners { tcp, http3: None, acceptor, room, address, routes: None })
+    let (sender, received) = mpsc::channel(1);
+    Ok(Listeners { tcp, sender, received: Mutex::new(received), http3: None, acceptor, room, address, routes: None })
 }
 
 impl Listeners {
     /// Where they listen.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns a sender whose connections are served like those of this listener.
+    pub fn sender(&self) -> ConnectionSender {
+        self.sender.clone()
     }
 
     /// Serves HTTP/3 too, on the connections that come out of `connections`: their handshakes are done, their port of UDP
@@ -135,6 +148,10 @@ impl Listeners {
 
     async fn accept_all(mut self, service: Arc<Service>, shutdown: CancellationToken) {
         let tasks = TaskTracker::new();
+        let registration = service.drain.register_listener(&self.tcp);
+        if let Err(error) = &registration {
+            tracing::warn!(%error, "failed to prepare the API listener for a graceful shutdown");
+        }
         let routes = self.routes.take().unwrap_or_else(|| Arc::new(Always(service.stop.child_token())));
         let alt_svc = self.http3.as_ref().and_then(|_| alt_svc(self.address.port()));
         let face = Face { service: Arc::clone(&service), acceptor: self.acceptor.clone(), alt_svc, routes };
@@ -160,6 +177,7 @@ impl Listeners {
             };
             Threads::Api.run(Box::pin(serving)).await;
         }
+        drop(registration);
         service.stop.cancel();
         service.sessions.close();
         tasks.close();
@@ -178,11 +196,12 @@ impl Listeners {
     ) {
         while let Some((stream, address)) = self.accept(shutdown).await {
             let Some(place) = place(&self.room, address.ip()) else { continue };
+            let open = face.service.drain.track_connection();
             let face = face.clone();
             let has_moved = Arc::clone(has_moved);
             tasks.spawn(async move {
                 face.connection(stream, address, has_moved).await;
-                drop(place);
+                drop((place, open));
             });
         }
     }
@@ -196,15 +215,18 @@ impl Listeners {
     }
 
     async fn accept(&self, shutdown: &CancellationToken) -> Option<(TcpStream, SocketAddr)> {
+        let mut received = self.received.lock().await;
         loop {
-            tokio::select! {
+            let accepted = tokio::select! {
                 () = shutdown.cancelled() => return None,
-                accepted = self.tcp.accept() => match accepted {
-                    Ok(accepted) => return Some(accepted),
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to accept a connection");
-                        tokio::time::sleep(ACCEPT_BACKOFF).await;
-                    }
+                accepted = self.tcp.accept() => accepted,
+                Some((stream, address)) = received.recv() => TcpStream::from_std(stream).map(|stream| (stream, address)),
+            };
+            match accepted {
+                Ok(accepted) => return Some(accepted),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept a connection");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
@@ -247,7 +269,11 @@ impl Face {
         match self.routes.route(&client).await {
             // A connection that is passed on needs no room for TLS and HTTP.
             Route::Here(until) => Box::pin(self.serve(stream, client, until, has_moved)).await,
-            Route::There(node, until) => pass::run(stream, node, until, self.service.stop.clone()).await,
+            Route::There(node, until) => {
+                // Its requests are encrypted, so only the serving node can close it between two of them.
+                let _in_flight = self.service.drain.track_stream();
+                pass::run(stream, node, until, self.service.drain.closing(), self.service.stop.clone()).await;
+            }
             Route::Nowhere => tracing::debug!(client = %client.address, "no node that serves the API is reachable"),
         }
     }
@@ -255,11 +281,11 @@ impl Face {
     async fn serve(
         self,
         stream: TcpStream,
-        client: ConnectionOrigin,
+        origin: ConnectionOrigin,
         until: CancellationToken,
         has_moved: Arc<AtomicBool>,
     ) {
-        let address = client.address;
+        let address = origin.address;
         let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return tracing::debug!(%address, %error, "TLS handshake failed"),
@@ -268,48 +294,66 @@ impl Face {
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let until = until.child_token();
         let clock = Arc::clone(&self.service.registry.world().clock);
-        let client = ConnectedClient::new(certificate, client, until.clone(), Arc::clone(&self.routes), clock);
+        let close = Arc::new(GracefulClose::new(self.service.drain.closing()));
+        let routes = Arc::clone(&self.routes);
+        let client =
+            ConnectedClient::new(certificate, origin.clone(), until.clone(), close.requested.clone(), routes, clock);
         let stream = Revocable::new(stream, Box::pin(Arc::clone(&client).closed()));
         let executor = RequestExecutor::default();
         let stream = BatchedStream::new(stream, &executor);
         let builder = builder(executor.clone());
-        let api = Arc::clone(&self.service);
         let closing = until.child_token();
         let go_away = closing.clone();
+        let face = self.clone();
+        let state = Arc::clone(&close);
         let service = service_fn(move |request: Request<Incoming>| {
             // client-go would use this connection indefinitely. Its open requests and watches continue.
             if has_moved.load(Ordering::Relaxed) && request.version() == http::Version::HTTP_2 {
                 go_away.cancel();
             }
             executor.announce(request.method(), request.uri());
-            let (face, client) = (self.clone(), Arc::clone(&client));
-            async move {
-                let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
-                Ok::<_, std::convert::Infallible>(face.answer(request, client.peer()).await)
-            }
+            state.on_request(request.version());
+            face.clone().exchange(request, Arc::clone(&client), Arc::clone(&state))
         });
         let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut serving = std::pin::pin!(serving);
         let ended = async {
             tokio::select! {
-                ended = serving.as_mut() => ended,
-                () = closing.cancelled() => {
-                    serving.as_mut().graceful_shutdown();
-                    serving.await
-                }
+                ended = serving.as_mut() => return ended,
+                () = closing.cancelled() => {}
+                () = close.until_due(self.routes.until_proxy_closes(&origin)) => {}
             }
+            serving.as_mut().graceful_shutdown();
+            serving.await
         };
         let ended = std::pin::pin!(ended);
-        let ended = match stream.drive(ended).await {
-            Ok(ended) => ended,
+        match stream.clone().drive(ended).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return self.log_failure(address, error),
             Err(error) => return tracing::debug!(%address, %error, "failed to write to a connection"),
-        };
-        if let Err(error) = ended {
-            tracing::debug!(%address, error, "connection ended");
-            if let Some(fault) = error.downcast_ref().and_then(fault_of) {
-                api.refusals.refused(Some(address.ip()), fault, api.registry.world().clock.now());
-            }
         }
+        close.linger(stream).await;
+    }
+
+    fn log_failure(&self, address: SocketAddr, error: Box<dyn std::error::Error + Send + Sync>) {
+        tracing::debug!(%address, error, "connection ended");
+        if let Some(fault) = error.downcast_ref().and_then(fault_of) {
+            self.service.refusals.refused(Some(address.ip()), fault, self.service.registry.world().clock.now());
+        }
+    }
+
+    /// Serves one request. A graceful shutdown waits for its response.
+    async fn exchange(
+        self,
+        request: Request<Incoming>,
+        client: Arc<ConnectedClient>,
+        close: Arc<GracefulClose>,
+    ) -> Result<Response<TrackedBody>, std::convert::Infallible> {
+        let _in_flight = self.service.drain.track_request();
+        let request = request.map(|body| body.map_err(io::Error::other).boxed_unsync());
+        let mut response = self.answer(request, client.peer()).await;
+        close.on_response(&mut response);
+        Ok(response.map(|body| TrackedBody::new(body, self.service.drain.track_stream())))
     }
 
     async fn answer(&self, request: Request<Body>, peer: &Peer) -> Response<Body> {

@@ -53,6 +53,7 @@ use crate::handlers::resources::ResourceHandlers;
 use crate::handlers::streams::OpenStreams;
 use crate::metrics::Metrics;
 use crate::request::body::Body;
+use crate::request::drain::ApiDrain;
 use crate::request::incoming::Incoming;
 use crate::request::peer::Peer;
 use crate::request::route::RequestTarget;
@@ -110,6 +111,8 @@ pub struct Service {
     pub readiness: Readiness,
     /// Ends streams when the process stops.
     pub stop: CancellationToken,
+    /// The graceful shutdown, which precedes `stop`.
+    pub drain: Arc<ApiDrain>,
     /// The tasks that serve upgraded connections.
     pub sessions: TaskTracker,
     /// Serves `/shoal/v1`, which returns 503 until this is set.
@@ -156,8 +159,7 @@ impl Service {
         let streams = stream_limit(limits.streams, &metrics);
         let auth_webhooks = Arc::<AuthWebhooks>::default();
         registry.authorization_webhook().install(auth_webhooks.clone());
-        let webhook_tokens = WebhookTokens(Arc::clone(&auth_webhooks));
-        let authenticators = authn::standard(Arc::clone(&tokens), Arc::clone(&oidc), webhook_tokens);
+        let authenticators = authn::standard(tokens.clone(), oidc.clone(), WebhookTokens(auth_webhooks.clone()));
         let mut service = Self {
             causes: AtomicU64::new(first_cause(&*registry.world().entropy)),
             registry: Arc::clone(&registry),
@@ -166,6 +168,7 @@ impl Service {
             usage: crate::collector::UsageCollector::new(Arc::clone(&gateway)),
             readiness: Readiness::default(),
             stop: streams.stop.clone(),
+            drain: Arc::clone(&streams.drain),
             sessions: streams.sessions.clone(),
             cluster: OnceLock::new(),
             images: OnceLock::new(),
@@ -402,6 +405,7 @@ fn stream_limit(capacity: usize, metrics: &Metrics) -> OpenStreams {
         shares: UserShares::new(capacity),
         metrics: metrics.clone(),
         stop: CancellationToken::new(),
+        drain: Arc::default(),
         sessions: TaskTracker::new(),
     }
 }

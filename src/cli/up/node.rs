@@ -95,12 +95,22 @@ impl RunningNode {
             eprintln!("the host is shutting down; terminating pods");
             self.node.shutdown.end_pods(grace).await;
         }
+        self.drain_and_stop().await;
+    }
+
+    /// Finishes the API requests in flight, and stops.
+    pub async fn drain_and_stop(&self) {
+        self.node.drain_api().await;
         self.stop().await;
     }
 
-    /// Extends the deadlines of fenced pods, because the node process is expected to start again.
+    /// Extends the deadlines of fenced pods and drains the API. New connections then wait for the next node process.
     pub async fn prepare_restart(&self) {
         self.node.prepare_restart().await;
+        self.node.drain_api().await;
+        if let Err(error) = boot::platform::suppress_api_refusals(&self.settings).await {
+            tracing::warn!(%error, "failed to add a rule; API connections are refused during the restart");
+        }
     }
 
     /// Stops the node before `restart`. The fenced pods of a node that is out get no more time.

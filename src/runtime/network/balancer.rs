@@ -1,6 +1,7 @@
 //! Addresses that a load balancer would have: the machine takes those that fall to it, and tells its neighbours.
 
 mod floating;
+pub mod refusals;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6, UdpSocket};

@@ -228,7 +228,8 @@ fn export_handlers(leader: &Quorum, service: &Service) {
     node_reports::serve(mesh, registry);
     shoal_actors::cluster::link_survey::serve(mesh);
     shoal_actors::liveness::protocol::serve(store, mesh, world.clock.clone());
-    PassThrough::new(store.clone(), mesh.clone(), live.clone(), world.clone(), &service.stop);
+    let stopping = Some(shoal_actors::stopping::StoppingNodes::serve(mesh));
+    PassThrough::new(store.clone(), mesh.clone(), live.clone(), world.clone(), stopping, &service.stop);
 }
 
 fn export_issuers(leader: &Quorum, service: &Service, identity: Identity) {

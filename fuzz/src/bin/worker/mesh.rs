@@ -137,7 +137,7 @@ pub async fn stream_response(cluster: &Cluster, bytes: &[u8]) -> Outcome {
     let (line, script) = split(bytes, b"\n");
     let actor = if line == b"feed" { "feed" } else { PODS };
     cluster.standby.exports().serve_streams(actor, 1..=1, Senders::Members, Arc::new(Scripted(script.to_vec())));
-    let reach = Reach::new("leader", cluster.host.gateway.clone(), cluster.leader.mesh.clone());
+    let reach = Reach::new("leader", cluster.host.gateway.clone(), cluster.leader.mesh.clone(), None);
     if line == b"feed" {
         let mut feed = FeedStream::open(&cluster.worker, cluster.standby.me(), FeedRequest::default()).await?;
         while !matches!(feed.receive::<FeedFrame>().await?, FeedFrame::End { .. }) {}
@@ -215,6 +215,7 @@ pub fn calls() -> Vec<Vec<u8>> {
         message("worker tokens", json!({ "namespace": "a", "name": "default", "body": token.to_string() })),
         message("worker kubelet-reviews", json!([{ "Token": "a.b.c" }, "Metrics"])),
         message("worker liveness", json!("Standing")),
+        message("worker api/stopping", json!({ "generation": 1 })),
         message("worker api/connections", json!({ "client": { "V4": [[192, 0, 2, 1], 1] } })),
         message("worker admission/reports", Value::Null),
         message("worker links/reports", json!({ "peers": ["standby"], "probe": false })),

@@ -14,6 +14,7 @@ use crate::settings::sync::{SettingsSync, pending_restart, stored_overrides};
 use crate::settings::{NodeSettings, SavedSettings};
 use crate::supervisor::Child;
 use shoal_api::credentials::oidc::Issuer;
+use shoal_api::server::listen::ConnectionSender;
 use shoal_mesh::handle::Mesh;
 use shoal_model::CollectTree as _;
 use shoal_plan::cluster::settings::{FIXED, SettingValues};
@@ -102,7 +103,7 @@ impl StartSettings {
     }
 
     /// The task that holds the floating API address.
-    pub fn api_address(&self, core: &Core, mesh: &Mesh, link: LinkAddresses) -> Child {
+    pub fn api_address(&self, core: &Core, mesh: &Mesh, link: LinkAddresses, api: ConnectionSender) -> Child {
         let task = ApiAddress {
             node: self.base.name.clone(),
             live: self.base.live(),
@@ -110,6 +111,8 @@ impl StartSettings {
             cache: core.cache.clone(),
             mesh: mesh.clone(),
             link: Arc::new(link),
+            api,
+            drain: core.service.drain.clone(),
         };
         task.child()
     }

@@ -29,7 +29,7 @@ use shoal_runtime::images::toolbox;
 use shoal_runtime::logs::LogSource;
 use shoal_runtime::logs::archive::LogArchive;
 use shoal_runtime::logs::archive::source::ArchivedLogFiles;
-use shoal_runtime::network::balancer::{BalancerAddresses, LinkAddresses};
+use shoal_runtime::network::balancer::{BalancerAddresses, LinkAddresses, refusals};
 use shoal_runtime::network::bridge::{ApiAddress, BridgeNetwork, NetworkOptions};
 use shoal_runtime::network::chain::ChainedNetwork;
 use shoal_runtime::network::policies::{KernelPolicies, PolicyRules};
@@ -177,6 +177,17 @@ pub async fn release_api_address(settings: &NodeSettings) -> Result<(), shoal_ru
     }
 }
 
+/// Makes new API connections wait for the next node process, for a few seconds.
+///
+/// # Errors
+/// If `nft` fails.
+pub async fn suppress_api_refusals(settings: &NodeSettings) -> Result<(), shoal_runtime::Error> {
+    if settings.runtime == RuntimeKind::Hollow {
+        return Ok(());
+    }
+    refusals::suppress(settings.listen).await
+}
+
 /// Removes the floating API address and all load balancer addresses from this machine.
 ///
 /// # Errors
@@ -186,6 +197,7 @@ pub async fn release_addresses(settings: &NodeSettings) -> Result<(), shoal_runt
         return Ok(());
     }
     release_api_address(settings).await?;
+    refusals::restore().await;
     link_addresses(settings)?.recorded_in(&settings.run).release().await
 }
 

@@ -34,16 +34,18 @@ pub struct ConnectedClient {
 }
 
 impl ConnectedClient {
-    /// `certificate` has passed the TLS handshake. Cancelling `until` ends the connection's watches.
+    /// `certificate` has passed the TLS handshake. Cancelling `until` or `closing` ends the connection's watches.
     pub fn new(
         certificate: Option<&CertificateDer<'static>>,
         origin: ConnectionOrigin,
         until: CancellationToken,
+        closing: CancellationToken,
         routes: Arc<dyn Routes>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let certificate = certificate.filter(|certificate| !routes.is_revoked(certificate)).cloned();
-        let without_certificate = Peer { client: Some(origin), until: Some(until), ..Peer::default() };
+        let without_certificate =
+            Peer { client: Some(origin), until: Some(until), closing: Some(closing), ..Peer::default() };
         let with_certificate = Peer {
             certified: certificate.as_deref().and_then(identity_of),
             expires: certificate.as_deref().and_then(expiry_of),

@@ -23,19 +23,32 @@ const ASK_TIMES: u32 = 5;
 const ASK_AGAIN: u32 = 1;
 
 /// Carries both ways until both have ended, either has failed, or `until` is cancelled. Once `stop` is cancelled it ends
-/// when nothing comes any more.
-pub async fn run(client: TcpStream, node: TcpStream, until: CancellationToken, stop: CancellationToken) {
+/// when nothing comes any more. After `closing`, it does not wait for an idle client to notice that `node` has closed.
+pub async fn run(
+    client: TcpStream,
+    node: TcpStream,
+    until: CancellationToken,
+    closing: CancellationToken,
+    stop: CancellationToken,
+) {
     if let Err(error) = keep_alive(&client).and_then(|()| keep_alive(&node)) {
         tracing::debug!(%error, "failed to enable TCP keepalive on a proxied connection");
     }
     let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
     let carried = AtomicU64::new(0);
-    let both = async { tokio::try_join!(carry(from_client, to_node, &carried), carry(from_node, to_client, &carried)) };
+    let node_closed = CancellationToken::new();
+    let responses = async { carry(from_node, to_client, &carried).await.map(|()| node_closed.cancel()) };
+    let both = async { tokio::try_join!(carry(from_client, to_node, &carried), responses) };
+    let abandoned = async {
+        node_closed.cancelled().await;
+        drained(&closing, &carried).await;
+    };
     tokio::select! {
         ended = both => if let Err(error) = ended {
             tracing::debug!(%error, "a proxied connection closed early");
         },
         () = until.cancelled() => {}
+        () = abandoned => {}
         () = drained(&stop, &carried) => {}
     }
 }

@@ -57,7 +57,9 @@ pub async fn serve(
         let until = until.child_token();
         let origin = ConnectionOrigin { address: quic.remote_address(), via: None };
         let clock = Arc::clone(&service.registry.world().clock);
-        let client = ConnectedClient::new(shown(&quic).first(), origin, until.clone(), Arc::clone(&routes), clock);
+        let closing = service.drain.closing();
+        let client =
+            ConnectedClient::new(shown(&quic).first(), origin, until.clone(), closing, Arc::clone(&routes), clock);
         let service = Arc::clone(&service);
         tasks.spawn(async move {
             tokio::select! {
@@ -85,9 +87,11 @@ async fn connection(
     builder.max_field_section_size(u64::from(MAX_HEAD_BYTES));
     let Ok(mut connection) = builder.build::<_, Bytes>(LimitedConnection(Connection::new(quic))).await else { return };
     let requests = TaskTracker::new();
+    let closing = service.drain.closing();
     loop {
         let resolver = tokio::select! {
             () = until.cancelled() => break,
+            () = closing.cancelled() => break,
             accepted = connection.accept() => match accepted {
                 Ok(Some(resolver)) => resolver,
                 Ok(None) => break,
@@ -96,6 +100,7 @@ async fn connection(
         };
         let (service, client) = (Arc::clone(&service), Arc::clone(&client));
         requests.spawn(async move {
+            let _in_flight = service.drain.track_stream();
             if let Err(error) = exchange(resolver, &service, &client).await {
                 tracing::debug!(%error, "an HTTP/3 request ended early");
             }

@@ -48,6 +48,11 @@ pub trait Routes: Send + Sync + 'static {
         std::future::pending::<()>().await;
     }
 
+    /// Completes when the node that proxies the connection of `client` is shutting down.
+    async fn until_proxy_closes(&self, _client: &ConnectionOrigin) {
+        std::future::pending::<()>().await;
+    }
+
     /// Whether a client certificate that a handshake accepted belongs to a revoked user.
     fn is_revoked(&self, _certificate: &CertificateDer<'static>) -> bool {
         false

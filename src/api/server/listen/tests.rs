@@ -1,5 +1,7 @@
 //! Listeners as clients see them: TLS, HTTP versions, client certificates, upgrades.
 
+mod drain;
+
 use std::net::SocketAddr;
 
 use bytes::Buf;
