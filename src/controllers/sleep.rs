@@ -69,6 +69,8 @@ const RECHECK_AFTER: Duration = Duration::from_secs(5);
 const WAKE_EXPECTED_WITHIN: Duration = Duration::from_secs(30);
 /// How long a changed workload gets no new warning. `kubectl apply` often creates its Service after it.
 const WARN_AFTER: Duration = Duration::from_secs(3);
+/// How long reports may be missing without a warning. A node skips one while it updates its rules or restarts.
+const REPORT_EXPECTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The answers of all nodes to one poll.
 #[derive(Debug, Clone, Default)]
@@ -101,6 +103,8 @@ pub struct SleepPlanner {
     idle_revision: Revision,
     /// Why the last poll is incomplete.
     missing: Option<String>,
+    /// Since when every poll has been incomplete.
+    missing_since: Option<Timestamp>,
 }
 
 #[derive(Debug, Default)]
@@ -170,6 +174,7 @@ impl SleepPlanner {
 
     pub fn plan(&mut self, snapshot: &Snapshot, now: Timestamp) -> SleepPlan {
         self.demands.retain(|_, at| now.since(*at) < DEMAND_VALID_FOR);
+        self.missing_since = self.missing.is_some().then(|| self.missing_since.unwrap_or(now));
         let mut plan = SleepPlan { is_waiting: !self.demands.is_empty(), ..SleepPlan::default() };
         let mut previous = std::mem::take(&mut self.workloads);
         let mut holds = BTreeMap::new();
@@ -280,7 +285,9 @@ impl SleepPlanner {
             progress.since = now;
         }
         let Some(after) = sleeper.sleep_after.filter(|after| now.since(progress.since) >= *after) else { return };
-        if let Some(missing) = &self.missing {
+        if let Some(missing) = &self.missing
+            && self.missing_since.is_some_and(|since| now.since(since) >= REPORT_EXPECTED_WITHIN)
+        {
             decision.warnings.insert(("SleepBlocked", format!("Staying awake: {missing}")));
         }
         if !self.is_idle(sleeper) {

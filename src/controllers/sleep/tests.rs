@@ -136,6 +136,9 @@ fn sleep_needs_a_second_idle_report_with_the_service_closed() {
             cluster.poll(report);
             assert_eq!(cluster.state(), (2, Some(false)), "{report:?}");
         }
+        assert!(!cluster.has_event("SleepBlocked"), "one missing report is normal");
+        cluster.second += 15;
+        cluster.poll(Err("it does not answer"));
         assert!(cluster.has_event("node n2 does not report its traffic: it does not answer"));
         cluster.poll(IDLE);
         assert_eq!(cluster.state(), (2, Some(true)));
