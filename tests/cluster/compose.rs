@@ -80,3 +80,19 @@ fn compose_project_keeps_its_data_through_updates_and_down() {
     compose("down -v").unwrap();
     assert_eq!(remaining(), "");
 }
+
+#[test]
+fn compose_creates_a_namespace_only_on_request() {
+    let node = Node::start("hollow");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yaml");
+    fs::write(&file, "name: shop\nservices:\n  web: {image: shoal.local/toolbox}\n").unwrap();
+    let up = |flag: &str| {
+        let mut command = node.command(SHOAL, &["compose", "-f", text(&file), "-n", "shop", "up", flag]);
+        outcome(&command.output().unwrap())
+    };
+
+    assert!(up("--detach").unwrap_err().contains("pass --create-namespace"));
+    assert!(up("--create-namespace").unwrap().contains("namespace/shop created"));
+    assert!(!up("--create-namespace").unwrap().contains("created"));
+}

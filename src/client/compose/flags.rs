@@ -81,6 +81,9 @@ pub struct ComposeUpFlags {
     /// Program that builds images [default: the first that is installed]
     #[arg(long, value_name = "PROGRAM", value_parser = ["docker", "podman", "buildah"])]
     pub engine: Option<String>,
+    /// Create the namespace if it does not exist
+    #[arg(long)]
+    pub create_namespace: bool,
     /// Replace the pods and repeat the tasks of the named services, or of all, even if they have not changed
     #[arg(long)]
     pub force_recreate: bool,

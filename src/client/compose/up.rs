@@ -12,7 +12,7 @@ use super::deployed::{CLAIM, DeployedProject, is_among, is_workload, reference, 
 use super::flags::{ComposeFlags, ComposeUpFlags};
 use super::{builder, crashes, local, status};
 use crate::apply::wait;
-use crate::client::{JSON, warnings};
+use crate::client::{JSON, Session, escape, warnings};
 use crate::failure::Failure;
 use crate::image::manage::lacks_pushed_images;
 use crate::system;
@@ -45,6 +45,7 @@ pub async fn run(flags: &ComposeFlags, options: &ComposeUpFlags) -> Result<(), F
     let scope = ServiceScope::new(&project, &services, options.remove_orphans);
     let deployed = DeployedProject::open(&flags.client, &project.name).await?;
     check_release(&deployed).await?;
+    ensure_namespace(&deployed.session, options.create_namespace).await?;
     let live = deployed.list_objects(&[]).await?;
 
     let mut facts = local::read_facts(&project, &deployed.session.namespace);
@@ -186,6 +187,23 @@ async fn validate(deployed: &DeployedProject, object: &Value) -> Result<(), Fail
         Err(failure) if failure.message().contains("exceeded quota") => Ok(()),
         outcome => outcome.map(drop),
     }
+}
+
+/// Creates a missing namespace only on request: a mistyped name would start a second copy with empty volumes.
+async fn ensure_namespace(session: &Session, may_create: bool) -> Result<(), Failure> {
+    let name = &session.namespace;
+    let path = format!("/api/v1/namespaces/{}", escape(name));
+    // A new cluster is about to create `default`. If the user may not read the namespace, the dry run checks it.
+    if name == "default" || !matches!(session.find(&path).await, Ok(None)) {
+        return Ok(());
+    }
+    if !may_create {
+        return Err(Failure::new(format!("namespace {name} does not exist; to create it, pass --create-namespace")));
+    }
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } });
+    session.write(Method::POST, "/api/v1/namespaces", JSON, &namespace).await?;
+    println!("namespace/{name} created");
+    Ok(())
 }
 
 /// Applies each workload after its dependencies are ready. `shoal.dev/after` alone would not order an update.
