@@ -146,6 +146,10 @@ impl Session {
             kube::Error::Api(status) if status.reason.is_empty() => {
                 Failure::new(format!("server error: {}", status.message))
             }
+            kube::Error::Api(status) if status.message == "Unauthorized" => Failure::new(
+                "server error (Unauthorized): Unauthorized; the kubeconfig's credentials have expired, were revoked or \
+                 belong to another cluster",
+            ),
             kube::Error::Api(status) => Failure::new(format!("server error ({}): {}", status.reason, status.message)),
             kube::Error::HyperError(_) | kube::Error::Service(_) => {
                 connection_failure(Failure::from(error), &self.url())

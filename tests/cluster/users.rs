@@ -130,6 +130,7 @@ fn user_revoke_ends_certificates_and_watches_and_survives_a_restore() {
     watch.wait().unwrap();
     admin(&["restore", "before.backup"]);
     assert!(whoami(&node, "alice").unwrap_err().contains("Unauthorized"));
+    assert!(shoal_as(&node, "alice", &["get", "nodes"]).unwrap_err().contains("were revoked"));
     whoami(&node, "jane").unwrap();
 
     admin(&["user", "revoke", "kubernetes-admin"]);
