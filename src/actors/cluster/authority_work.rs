@@ -25,7 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The interval of [`AuthorityWork::keep`] while the store does not change. Only the age of keys matters then.
 const KEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The interval of [`AuthorityWork::prune`].
+/// The interval of [`AuthorityWork::prune`], and of a pass over all objects.
 const PRUNE_EVERY: Duration = Duration::from_hours(1);
 
 /// Maximum number of objects that wait for a slow webhook in the background. Further ones are awaited.
@@ -101,6 +101,8 @@ impl AuthorityPlace {
                 }
                 if pruned.elapsed() >= PRUNE_EVERY {
                     pruned = tokio::time::Instant::now();
+                    // The token in a Secret needs renewal even if no Secret ever changes.
+                    due = true;
                     if let Err(error) = work.prune().await {
                         tracing::warn!(what = W::NAME, error = error.message, "failed to prune expired state");
                     }
