@@ -102,6 +102,11 @@ impl Renewal {
                 continue;
             }
             match self.renew().await {
+                Ok(()) if self.is_invalid(self.world.clock.now()) => {
+                    tracing::warn!("the node's new certificate is not valid by this node's clock; check the clock");
+                    tokio::time::sleep(backoff(failures).max(PAUSE)).await;
+                    failures += 1;
+                }
                 Ok(()) => {
                     (jitter, failures) = (rng.random(), 0);
                     has_returned = is_invalid;
