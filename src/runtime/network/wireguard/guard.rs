@@ -154,7 +154,7 @@ impl GuardRules<'_> {
   chain classify {{
     type filter hook prerouting priority dstnat + 10; policy accept;
     {required}{ip} saddr {cluster} {ip} daddr {cluster} accept
-    {switching}meta l4proto @paused ct state new,invalid tcp flags & (syn | ack) != syn drop
+    {switching}ct state new,invalid tcp flags & (syn | ack) != syn meta l4proto @paused drop
     iifname "{device}" goto decrypted
     {switching}{icmp} type echo-request ct mark set ct mark & {other_marks}
     {required}{ip} saddr @nodes ct direction reply ct mark & {OPENED_MARK} != 0 drop
@@ -196,7 +196,7 @@ impl GuardRules<'_> {
   chain output {{
     type route hook output priority filter + 20; policy accept;
     udp sport {port} {ip} daddr != {cluster} accept
-    {switching}meta l4proto @paused ct state new,invalid tcp flags & (syn | ack) != syn drop
+    {switching}ct state new,invalid tcp flags & (syn | ack) != syn meta l4proto @paused drop
     # The probes of plain routes and of the tunnel each stay on their path.
     {switching}{icmp} type {{ echo-request, echo-reply }} @th,64,32 {magic} accept
     {switching}{icmp} type echo-reply {ip} daddr {cluster} ct mark & {TUNNEL_MARK} != 0 goto encrypt
@@ -285,7 +285,8 @@ impl GuardRules<'_> {
     }
 }
 
-/// While this element exists, a TCP segment without a conntrack entry is dropped, and so causes no reset.
+/// While this element exists, a TCP segment without a conntrack entry is dropped, and so causes no reset. Rules must
+/// look it up last: nft 1.1.3 rejects a TCP match after a lookup of the protocol in a set.
 pub fn pause_element() -> Element {
     Element::new("paused", Protocol::Tcp.number().to_string(), String::new())
 }
