@@ -25,7 +25,7 @@ use super::arguments::InstallFlags;
 use super::failure::Failure;
 use configuration::PlannedConfiguration;
 use layout::{InstallLayout, PACKAGED_BINARY, UNIT, read_if_exists, replace};
-use shoal_actors::settings::NodeSettings;
+use shoal_actors::settings::{NodeSettings, RuntimeKind};
 use shoal_actors::upgrade::directory::{UpgradeDirectory, guard_pid};
 
 /// How long systemd may take to say whether the machine shuts down.
@@ -88,7 +88,9 @@ pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
 /// Refuses a new node on an unsupported host. An existing node only gets a warning, so that it can always be upgraded. So
 /// does a node that is not started, because an image may be built on another kernel than it boots.
 fn check_host(node: &NodeSettings, flags: &InstallFlags) -> Result<(), Failure> {
-    if let crate::doctor::Finding::Limited(text) = crate::doctor::cgroup_limits() {
+    if node.runtime != RuntimeKind::Hollow
+        && let crate::doctor::Finding::Limited(text) = crate::doctor::cgroup_limits()
+    {
         eprintln!("warning: {text}");
     }
     match crate::doctor::support::check(node, flags.now) {

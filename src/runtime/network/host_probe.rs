@@ -62,7 +62,8 @@ impl HostFeature {
 async fn add_link(module: &str, message: LinkMessage) -> Result<(), Error> {
     let handle = link::connect()?;
     handle.link().add(message).execute().await.map_err(|error| {
-        Error::System(format!("failed to create a link ({error}); install the kernel module `{module}`"))
+        let advice = format!("install the kernel module `{module}`, or reboot if the kernel was updated");
+        Error::System(format!("failed to create a link ({error}); {advice}"))
     })
 }
 
