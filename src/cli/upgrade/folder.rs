@@ -235,9 +235,9 @@ fn temporary_failure(error: io::Error) -> Failure {
 
 /// Reads the output of `sha256sum`. Skips names that are not safe in a path, in a URL and on a terminal.
 fn parse_checksums(text: &str) -> BTreeMap<String, Checksum> {
-    let entries = text.lines().filter_map(|line| {
-        let (sha256, name) = line.split_once(' ')?;
-        let name = name.trim_start_matches([' ', '*']);
+    let entries = text.trim_start_matches('\u{feff}').lines().filter_map(|line| {
+        let (sha256, name) = line.trim().split_once([' ', '\t'])?;
+        let name = name.trim_start_matches([' ', '\t', '*']);
         let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || "._+~-".contains(character));
         Some((name.to_owned(), sha256.parse::<Checksum>().ok().filter(|_| is_plain)?))
     });
@@ -282,6 +282,7 @@ mod tests {
             let text: String = names.split(' ').map(|name| format!("{} {name}\r\n", "ab".repeat(32))).collect();
             assert_eq!(newest_version(&parse_checksums(&text)).as_deref(), expected, "{names}");
         }
+        assert!(parse_checksums(&format!("\u{feff}{}\tname \n", "AB".repeat(32))).contains_key("name"));
         assert_eq!(precedence("0.3.0+abc-dirty"), precedence("0.3.0"));
     }
 
