@@ -4,6 +4,10 @@
 # All work happens in `main`, on the last line, so that a truncated download of this script does nothing.
 set -eu
 
+# `make release` fills these in.
+release_key=''
+release_url=''
+
 usage() {
   cat <<'EOF'
 Usage: install.sh [OPTIONS] SOURCE [-- FLAGS OF `shoal up`]
@@ -11,7 +15,10 @@ Usage: install.sh [OPTIONS] SOURCE [-- FLAGS OF `shoal up`]
 Installs or upgrades Shoal and starts the node as a systemd service.
 
 SOURCE is a .deb, .rpm or .tar.gz file, the URL of one, or a directory or base URL that holds
-the output of `make dist`. Downloads are verified against the SHA256SUMS file beside them.
+the output of `make release` or `make dist`. A script that was published with its URL needs none.
+
+Downloads are verified against the SHA256SUMS file beside them. The script of a signed release
+contains the public key, and also requires a valid SHA256SUMS.minisig.
 
 Options:
   --join HOST:PORT    Join the cluster of this node, instead of creating a new cluster
@@ -19,12 +26,14 @@ Options:
   --token TOKEN       The join token. Other users can see it; prefer --token-file or SHOAL_TOKEN
   --format FORMAT     Package to take from a directory or base URL: deb, rpm or tar.gz
                       [default: the format of this host's package manager]
+  --public-key KEY    Require a signature by this minisign key, given as text or as a file
   --no-start          Install and configure the node, but do not start it
   --units DIR         Write everything below DIR and start nothing (tar.gz only)
   -h, --help          Print this help
 
 Examples:
-  sudo sh install.sh shoal_0.2.0_amd64.deb
+  curl -fsSL https://files.example.com/shoal/install.sh | sudo sh -s https://files.example.com/shoal
+  sudo sh install.sh shoal_0.3.0_amd64.deb
   sudo sh install.sh --join 10.0.0.1:6443 --token-file token https://files.example.com/shoal
   sudo sh install.sh target/dist -- --node-label disk=ssd
 EOF
@@ -55,8 +64,11 @@ native_format() {
   fi
 }
 
-# fetch FROM TO
-fetch() {
+# fetch FROM TO MAXIMUM_MIB
+fetch() (
+  # In blocks of 512 bytes. A lower limit of the caller stays.
+  ulimit -f $(($3 * 2048)) 2>/dev/null || true
+  trap '' XFSZ
   case $1 in
     file://*) cp -- "${1#file://}" "$2" ;;
     http://* | https://*)
@@ -70,11 +82,70 @@ fetch() {
       ;;
     *) cp -- "$1" "$2" ;;
   esac || fail "failed to fetch $1"
+)
+
+# Prints a file without a byte order mark, carriage returns, empty lines and spaces around lines.
+clean_lines() {
+  tr -d '\000\357\273\277\376\377' <"$1" | tr '\r' '\n' | sed 's/^[[:space:]]*//; s/[[:space:]]*$//; /^$/d'
 }
 
 # Prints "CHECKSUM NAME" for each line of SHA256SUMS, whether it was written in text mode, binary mode or on Windows.
 checksums() {
-  tr -d '\r' <"$work/SHA256SUMS" | sed 's/  *\*\{0,1\}/ /'
+  clean_lines "$work/SHA256SUMS" | sed 's/[[:space:]]\{1,\}\*\{0,1\}/ /'
+}
+
+# Sets `key` to the public key that must have signed SHA256SUMS, or to nothing.
+read_key() {
+  key=${public_key:-$release_key}
+  [ -n "$key" ] || return 0
+  [ ! -e "$public_key" ] || key=$(clean_lines "$public_key" | sed '/^untrusted comment:/d')
+  case ${#key}:$key in
+    *:*[!A-Za-z0-9+/]*) ;;
+    56:RW*) return 0 ;;
+  esac
+  fail "--public-key takes a minisign.pub file, or its second line, which starts with RW" 2
+}
+
+# verify_ed25519 MESSAGE SIGNATURE: both are files in the current directory, like key.der
+verify_ed25519() {
+  openssl pkeyutl -verify -pubin -keyform DER -inkey key.der -rawin -in "$1" -sigfile "$2" >/dev/null 2>&1
+}
+
+# Does the work of `minisign -V`, which few hosts have. A key and a signature both start with two bytes for the algorithm
+# and eight for the key's ID. A second signature covers the first one and the trusted comment.
+verify_with_openssl() (
+  cd "$work" || exit
+  # The DER header of an Ed25519 public key (RFC 8410).
+  { echo MCowBQYDK2VwAyEA | base64 -d; echo "$key" | base64 -d | tail -c 32; } >key.der
+  tr -d '\r' <SHA256SUMS.minisig >lines
+  sed -n 2p lines | base64 -d >record 2>/dev/null || exit
+  sed -n 4p lines | base64 -d >comment-signature 2>/dev/null || exit
+  tail -c +11 record >signature
+  { cat signature; sed -n '3s/^trusted comment: //p' lines | tr -d '\n'; } >comment
+  case $(head -c 2 record) in
+    ED) openssl dgst -blake2b512 -binary SHA256SUMS >message ;;
+    Ed) cp SHA256SUMS message ;;
+    *) false ;;
+  esac && verify_ed25519 message signature && verify_ed25519 comment comment-signature
+)
+
+# Copies SHA256SUMS to the work directory, and verifies its signature if there is a key.
+get_checksums() {
+  fetch "$base/SHA256SUMS" "$work/SHA256SUMS" 16
+  if [ -z "$key" ]; then
+    case $base in http*://*) echo "warning: without --public-key, only checksums are verified" >&2 ;; esac
+    return 0
+  fi
+  fetch "$base/SHA256SUMS.minisig" "$work/SHA256SUMS.minisig" 1 ||
+    fail "the signature of SHA256SUMS is missing; nothing was installed"
+  if openssl pkeyutl -help 2>&1 | grep -q -e -rawin && openssl dgst -blake2b512 /dev/null >/dev/null 2>&1; then
+    verify_with_openssl
+  elif has minisign; then
+    minisign -V -q -P "$key" -m "$work/SHA256SUMS"
+  else
+    fail "verifying the signature needs OpenSSL 3 or minisign; install the package openssl or minisign"
+  fi || fail "SHA256SUMS has no valid signature by the key $key; nothing was installed"
+  echo "SHA256SUMS is signed by $key"
 }
 
 # Sets `package` to a verified copy of the package in the work directory.
@@ -83,11 +154,13 @@ get_package() {
     *.deb | *.rpm | *.tar.gz | *.tgz)
       base=$(dirname -- "$source") name=$(basename -- "$source")
       case $source in
-        *://*) fetch "$base/SHA256SUMS" "$work/SHA256SUMS" ;;
+        *://*) get_checksums ;;
         *) [ -f "$source" ] || fail "$source does not exist"
            # A local file needs no checksum, and the SHA256SUMS beside it may be that of another download.
-           if ! { [ -f "$base/SHA256SUMS" ] && grep -F -- "$name" "$base/SHA256SUMS" >"$work/SHA256SUMS"; }; then
-             rm -f "$work/SHA256SUMS"
+           if [ -n "$public_key" ] || grep -qsF -- "$name" "$base/SHA256SUMS"; then
+             get_checksums
+           elif [ -n "$key" ]; then
+             echo "warning: $name is not verified, because no SHA256SUMS beside it lists it" >&2
            fi ;;
       esac
       ;;
@@ -97,16 +170,38 @@ get_package() {
         *) [ -d "$source" ] || fail "$source is not a .deb, .rpm or .tar.gz file, a directory or a URL" 2 ;;
       esac
       base=${source%/} arch=$(architecture) format=${format:-$(native_format)}
-      fetch "$base/SHA256SUMS" "$work/SHA256SUMS"
+      get_checksums
       name=$(checksums | cut -d' ' -f2 | grep -x "shoal_[0-9A-Za-z.+~-]*_$arch\\.$format" | sort -V | tail -n 1)
       [ -n "$name" ] || fail "$base/SHA256SUMS lists no $format package for $arch"
       ;;
   esac
   package=$work/$name
-  fetch "$base/$name" "$package"
+  fetch "$base/$name" "$package" 2048
   [ -f "$work/SHA256SUMS" ] || return 0
   checksums | grep -qxF -- "$(sha256sum <"$package" | cut -d' ' -f1) $name" ||
     fail "the checksum of $name does not match SHA256SUMS; nothing was installed. Download the file again"
+}
+
+# check_host FLAG...: lets the package's binary probe the host before anything is installed. It accepts an existing node.
+check_host() {
+  [ -z "$units" ] || return 0
+  mkdir "$work/probe"
+  probe=$work/probe/usr/bin/shoal
+  case $package in
+    *.deb) dpkg-deb --extract "$package" "$work/probe" ;;
+    *.rpm) rpm2cpio "$package" | (cd "$work/probe" && cpio -id --quiet --no-absolute-filenames '*usr/bin/shoal') ;;
+    *) mkdir "$work/probe/usr" && tar -xzf "$package" -C "$work/probe/usr" --strip-components=1 ;;
+  esac 2>/dev/null || rm -f "$probe"
+  if [ ! -x "$probe" ]; then
+    echo "warning: the host is checked only after the package is installed, because its binary cannot be run from $work" >&2
+  elif ! report=$("$probe" install --help 2>&1); then
+    fail "this host is unsupported: the binary in $name does not run ($report). Check the host's architecture and C library"
+  # Releases before 0.3.0 have no check.
+  elif echo "$report" | grep -q -e --check && ! report=$("$probe" install --check -- "$@" 2>&1 </dev/null); then
+    # Without systemd, this may be the build of an image for another machine, and `shoal install` warns.
+    [ ! -d /run/systemd/system ] || { printf '%s\n' "$report" >&2; exit 1; }
+  fi
+  rm -rf "$work/probe"
 }
 
 # Installs the package and sets `shoal` to its binary.
@@ -142,6 +237,7 @@ install_package() {
 }
 
 check_options() {
+  source=${source:-$release_url}
   [ -n "$source" ] || { usage >&2; exit 2; }
   case $format in
     '' | deb | rpm | tar.gz) ;;
@@ -154,7 +250,7 @@ check_options() {
 }
 
 main() {
-  source='' join='' token='' token_file='' format='' units='' start=true
+  source='' join='' token='' token_file='' format='' units='' public_key='' start=true
   while [ $# -gt 0 ]; do
     option=$1
     shift
@@ -163,7 +259,7 @@ main() {
       --) break ;;
       --no-start) start=false ;;
       --*=*) set -- "${option%%=*}" "${option#*=}" "$@" ;;
-      --join | --token | --token-file | --format | --units)
+      --join | --token | --token-file | --format | --units | --public-key)
         # An empty --join, from an unset variable, would found a second cluster.
         [ -n "${1:-}" ] || fail "$option needs a value" 2
         case $option in
@@ -172,6 +268,7 @@ main() {
           --token-file) token_file=$1 ;;
           --format) format=$1 ;;
           --units) units=$1 ;;
+          --public-key) public_key=$1 ;;
         esac
         shift
         ;;
@@ -181,11 +278,13 @@ main() {
     esac
   done
   check_options
+  read_key
 
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
   trap 'exit 130' INT TERM HUP
   get_package
+  check_host "$@"
   install_package
 
   [ -z "$join" ] || set -- --join "$join" "$@"
@@ -200,4 +299,5 @@ main() {
   fi
 }
 
-main "$@"
+# Without the braces, a download that ends after `main` would run it without its arguments.
+{ main "$@"; }
