@@ -2,7 +2,7 @@
 CARGO ?= cargo
 BIN := $(or $(CARGO_TARGET_DIR),target)
 
-.PHONY: up down dist test bench fuzz soak check lint tools web screenshots
+.PHONY: up down dist release test bench fuzz soak check lint tools web screenshots
 
 up: web ## Build without optimization, start a node, apply an example, wait until it serves
 	@[ -e $(BIN)/quick/shoal ] || echo "Building Shoal: about 580 crates, in 6 to 12 minutes on two cores"
@@ -14,6 +14,9 @@ down: ## Stop the node that `make up` started, and its containers
 
 dist: tools ## Build the .deb, .rpm and tarball in target/dist; DIST_ARCH="amd64 arm64" selects architectures
 	scripts/dist $(DIST_ARCH)
+
+release: ## Write target/publish: packages for amd64 and arm64, the client, an apt repository, signatures; resumes if interrupted
+	scripts/release $(DIST_ARCH)
 
 test: tools ## Run the tests; needs root for containers and network namespaces
 	scripts/tools browser
