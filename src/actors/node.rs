@@ -7,6 +7,7 @@ pub mod boot;
 mod drain;
 mod folders;
 mod followed;
+mod gateway;
 pub mod history;
 pub mod host_network;
 pub mod joining;
@@ -37,14 +38,12 @@ use super::autoscaling::host::AutoscalerHost;
 use super::cluster::admission_status::AdmissionReports;
 use super::cluster::commands::{self, AgentExecutor};
 use super::cluster::encryption_support::RequireEncryptionSupport;
-use super::cluster::senders;
 use super::control::crash_reports::CrashReports;
 use super::control::host::{self, Host};
 use super::control::leader_lease::LeaderLease;
 use super::control::report::{Board, Reports};
 use super::control::{self, Control};
 use super::executor::{Authorized, Executor};
-use super::reach::{self, PodStreams, Reach};
 use super::service::Service as Task;
 use super::stopping::StoppingNodes;
 use super::supervisor::{self, Child, Supervisor};
@@ -148,7 +147,7 @@ impl Node {
         let objects = (Arc::clone(&cache), parts.store.clone());
         let doors = doors(&parts, &agent, AuthorizedTokens { tokens, authorizer: Arc::clone(&authorizer), objects });
         let stopping = parts.mesh.as_ref().map(StoppingNodes::serve);
-        let gateway = gateway(&parts, &doors, stopping.clone());
+        let gateway = gateway::create(&parts, &doors, stopping.clone());
         let service = Service::new(registry.clone(), gateway.clone(), authorizer, cache.clone(), &parts.limits);
         let controllers: Vec<_> = control_actors(&parts).into_iter().map(wrap).collect();
         let placed_as = parts.mesh.as_ref().map(|_| &*parts.agent.name);
@@ -170,7 +169,7 @@ impl Node {
             autoscalers: AutoscalerHost::new(placed_as, &service, &cache, gateway, parts.guard.clone()),
             stopping: stopping.clone(),
         };
-        export_pods(&parts, &core);
+        gateway::export(&parts, core.local_gateway.clone(), service.drain.clone());
         let mut children = more(&core);
         core.sampler.set_ingress_traffic(core.ingress_traffic.clone());
         children.extend([replica(&parts.store), followed::child(&cache, &parts.store, &doors)]);
@@ -324,20 +323,6 @@ fn doors(parts: &NodeParts, agent: &Arc<dyn Executor>, tokens: AuthorizedTokens)
         shutdown: Arc::default(),
         tasks: parts.world.tasks.clone(),
     }
-}
-
-/// Reaches pods here, and, with a mesh, on every node.
-fn gateway(parts: &NodeParts, doors: &AgentServices, stopping: Option<Arc<StoppingNodes>>) -> Arc<dyn NodeGateway> {
-    let here: Arc<dyn NodeGateway> = Arc::new(doors.gateway());
-    let Some(mesh) = &parts.mesh else { return here };
-    Reach::new(&parts.agent.name, here, mesh.clone(), stopping)
-}
-
-/// Lets the voters reach this node's pods.
-fn export_pods(parts: &NodeParts, core: &Core) {
-    let Some(mesh) = &parts.mesh else { return };
-    let pods = PodStreams::new(core.local_gateway.clone(), core.service.drain.clone());
-    mesh.exports().serve_streams(reach::PODS, reach::VERSION..=reach::VERSION, senders::PODS, pods);
 }
 
 fn agent_children(agent: &AgentServices, mesh: Option<&Mesh>) -> Vec<Child> {

@@ -5,6 +5,7 @@
 
 pub mod access;
 mod addresses;
+mod api;
 mod catch_up;
 mod cluster_services;
 mod cluster_settings;
@@ -37,7 +38,7 @@ use cluster_settings::StartSettings;
 use membership::NodeMembership;
 use platform::Platform;
 use renumber::Renumbering;
-use shoal_api::server::listen::{self, Listeners};
+use shoal_api::server::listen;
 use shoal_api::server::service::RequestLimits;
 use shoal_kube::schema;
 use shoal_mesh::{identity, quic};
@@ -54,9 +55,6 @@ use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
 use shoal_world::task::spawn_blocking;
 use shoal_world::World;
 pub use shoal_model::well_known::ADMIN_KUBECONFIG;
-
-/// How long the API waits for the object cache, which stays empty while the store is outdated.
-const CACHE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a node did not start. Nothing that ran before was touched.
 #[derive(Debug, thiserror::Error)]
@@ -219,7 +217,7 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
         children.extend(crate::acme::children(&core.autoscalers, &core.service));
         let ways = routes(core, &body, world);
         children.push(ways.clone().child(core.cache.clone()));
-        children.push(serve(body.listeners.with_routes(ways), core));
+        children.push(api::serve(body.listeners.with_routes(ways), core.service.clone(), core.cache.clone()));
         children.push(relieve(core.registry.store(), settings.control.slow_disk));
         children.push(Task::essential("netlink", || async { Err(netlink_task::failure().await.into()) }));
         children
@@ -381,24 +379,4 @@ fn relieve(store: &Store, slow_disk: Duration) -> Child {
 fn routes(core: &Core, body: &mesh_stack::MeshStack, world: World) -> Arc<PassThrough> {
     let store = core.registry.store().clone();
     PassThrough::new(store, body.mesh.clone(), body.live.clone(), world, core.stopping.clone(), &core.service.stop)
-}
-
-/// The API's listeners as a child: bound once, so that a restart of the child can only mean the end.
-fn serve(listeners: Listeners, core: &Core) -> Child {
-    let listeners = Arc::new(parking_lot::Mutex::new(Some(listeners)));
-    let service = core.service.clone();
-    let cache = core.cache.clone();
-    Task::essential("api", move || {
-        let (listeners, service) = (listeners.lock().take(), service.clone());
-        let cache = cache.clone();
-        async move {
-            let listeners = listeners.ok_or("the API listeners have stopped")?;
-            // Clients are waiting in the accept queue. With an empty cache, RBAC would deny their requests.
-            if !service.registry.store().is_worker() {
-                let _ = tokio::time::timeout(CACHE_TIMEOUT, cache.reached(Revision(1))).await;
-            }
-            listeners.serve(service.clone(), service.stop.clone()).await;
-            Ok(())
-        }
-    })
 }
