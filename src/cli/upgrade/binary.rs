@@ -30,6 +30,9 @@ impl LocalBinary {
 
     /// Opens the binary that the command line names.
     pub fn open(path: &Path, flags: &UpgradeFlags) -> Result<Self, Failure> {
+        if !path.try_exists()? {
+            return Err(Failure::new("no such file or directory; a URL must start with https:// or http://"));
+        }
         let file = open_regular(path, MAX_BINARY_BYTES)?;
         let beside = Some(path.with_added_extension("minisig")).filter(|beside| beside.exists());
         let signature = flags.signature.clone().or(beside).map(|path| read_minisign_file(&path)).transpose()?;
