@@ -6,6 +6,7 @@
 //! a place to run pods.
 
 mod acme;
+mod address_handover;
 mod aggregation;
 pub mod autoscaling;
 pub mod cluster;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::address_handover::AddressHandover;
 use crate::cluster::senders;
 use shoal_mesh::address::{Address, Class, Rejection};
 use shoal_mesh::handle::Mesh;
@@ -46,6 +47,8 @@ pub struct StopNotice {
 pub struct StoppingNodes {
     mesh: Mesh,
     notices: watch::Sender<Notices>,
+    /// The handover of the floating API address at a shutdown.
+    pub address: AddressHandover,
 }
 
 type Notices = BTreeMap<NodeId, (StopNotice, Instant)>;
@@ -66,7 +69,7 @@ impl StoppingNodes {
     pub fn serve(mesh: &Mesh) -> Arc<Self> {
         let notices = watch::Sender::new(Notices::new());
         mesh.exports().serve::<Receiver>(Receiver::ACTOR, Arc::new(Receiver(notices.clone())));
-        Arc::new(Self { mesh: mesh.clone(), notices })
+        Arc::new(Self { mesh: mesh.clone(), notices, address: AddressHandover::serve(mesh) })
     }
 
     /// Announces the shutdown of this node process. A replica that misses it sees a crash.

@@ -22,11 +22,11 @@ fn restart_of_the_api_address_holder_fails_no_request() {
     wait_until("three voters", PATIENCE, || same(all[0].voters()?.len(), 3));
     let address = segment.address(200).to_string();
     all[0].shoal(&["config", "set", "api.address", &address]);
+    let holds = |machine: &Machine| machine.run("ip", &["address"]).is_ok_and(|text| text.contains(&address));
     let holder = wait_until("a node holds the address", PATIENCE, || {
-        let holds = |machine: &Machine| machine.run("ip", &["address"]).is_ok_and(|text| text.contains(&address));
         all.iter().position(holds).ok_or_else(|| "no holder".to_owned())
     });
-    let holder = &mut all[holder];
+    let mut holder = all.remove(holder);
     holder.serve("web");
     let directory = segment.dir();
     fs::write(directory.join("kubeconfig"), holder.local(&["kubeconfig"]).unwrap()).unwrap();
@@ -46,6 +46,7 @@ fn restart_of_the_api_address_holder_fails_no_request() {
 
     fs::write(directory.join("stopping"), "").unwrap();
     assert!(holder.terminate_node_process().success());
+    assert!(all.iter().any(holds), "the process has exited before another node holds the address");
     let waiting_exec = start("waiting-exec", "kubectl exec web -- cat /etc/hostname");
     let written = output("writes").lines().count();
     wait_until("another node serves", PATIENCE, || same(output("writes").lines().count() > written + 20, true));

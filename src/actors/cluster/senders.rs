@@ -21,6 +21,8 @@ pub const COMMANDS: Senders = Senders::Members;
 pub const API_CLIENTS: Senders = Senders::Members;
 /// Nodes that may announce their own shutdown.
 pub const STOP_NOTICES: Senders = Senders::Members;
+/// Nodes that may ask whether this node holds the floating API address.
+pub const ADDRESS_HANDOVER: Senders = Senders::Voters;
 /// Who may read logs of this node's pods and run programs in them: the API of a voter has authorized it.
 pub const PODS: Senders = Senders::Voters;
 

@@ -51,6 +51,8 @@ pub struct ApiAddress {
     pub api: ConnectionSender,
     /// The graceful shutdown of the API.
     pub drain: Arc<ApiDrain>,
+    /// Publishes the address that this node holds.
+    pub held: watch::Sender<Option<IpAddr>>,
 }
 
 impl ApiAddress {
@@ -60,15 +62,15 @@ impl ApiAddress {
     }
 
     async fn run(self) -> Result<(), ActorProcessingErr> {
-        let (publish, held) = watch::channel(None);
+        self.held.send_replace(None);
         let settings = self.live.current();
         tokio::select! {
-            result = self.hold(&publish) => result,
-            result = forward::run(held, settings.listen, &self.api, &self.drain) => Ok(result?),
+            result = self.hold() => result,
+            result = forward::run(self.held.subscribe(), settings.listen, &self.api, &self.drain) => Ok(result?),
         }
     }
 
-    async fn hold(&self, publish: &watch::Sender<Option<IpAddr>>) -> Result<(), ActorProcessingErr> {
+    async fn hold(&self) -> Result<(), ActorProcessingErr> {
         let mut changes = self.live.subscribe();
         let mut held: Option<IpAddr> = None;
         let mut renew_at = Instant::now();
@@ -85,7 +87,9 @@ impl ApiAddress {
             } else {
                 address.filter(|address| self.is_holder(*address, leader.as_deref()))
             };
-            if let Some(address) = held.take_if(|held| wanted != Some(*held)) {
+            // A process that stops releases the address when it exits, after the successor has announced it.
+            let is_stopping = self.drain.closing().is_cancelled();
+            if let Some(address) = held.take_if(|held| wanted != Some(*held) && !is_stopping) {
                 self.link.release_floating(address).await?;
                 tracing::info!(%address, "released the floating API address");
             }
@@ -110,7 +114,7 @@ impl ApiAddress {
                 }
                 last_error = error;
             }
-            publish.send_if_modified(|published| std::mem::replace(published, held) != held);
+            self.held.send_if_modified(|published| std::mem::replace(published, held) != held);
             match address {
                 Some(_) => sleep(CHECK_INTERVAL).await,
                 None => changes.changed().await?,

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use crate::stopping::StoppingNodes;
 use shoal_api::request::drain::ApiDrain;
 use shoal_kube::resource::id;
+use shoal_model::NodeId;
 use shoal_store::Store;
 
 /// How long a former leader waits for its successor to serve.
@@ -28,6 +29,9 @@ pub(super) async fn run(api: &ApiDrain, store: &Store, stopping: &StoppingNodes)
         if !store.leads() {
             // Events are not in the Raft log. The successor copies the newest ones from this node before it serves.
             let _ = timeout(SUCCESSOR_TIMEOUT, store.of(id::EVENTS).barrier()).await;
+            if let Some(successor) = store.leader() {
+                stopping.address.wait_for(&NodeId(successor.into())).await;
+            }
         }
     }
 }

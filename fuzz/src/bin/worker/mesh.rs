@@ -229,6 +229,7 @@ pub fn calls() -> Vec<Vec<u8>> {
 pub fn refused_calls() -> Vec<Vec<u8>> {
     let key = ObjectKey::new(id::PODS, "a", "b");
     vec![
+        message("worker api/address", Value::Null),
         message(
             "worker commands",
             json!([1, { "Update": { "key": key, "subresource": "status", "revision": 1, "body": "{}" } }]),

@@ -113,6 +113,7 @@ impl StartSettings {
             link: Arc::new(link),
             api,
             drain: core.service.drain.clone(),
+            held: core.stopping.as_ref().map(|stopping| stopping.address.held.clone()).unwrap_or_default(),
         };
         task.child()
     }
