@@ -46,8 +46,8 @@ VARIABLES = 10
 START_SECONDS = 120
 # A Node without an agent.
 OTHER_NODE = "other"
-# The entry points of mimalloc and the C library that Rust's global allocator calls.
-ALLOCATORS = re.compile(r"mi_malloc|mi_(malloc|zalloc|realloc)_aligned|malloc|calloc|realloc")
+# The entry points of jemalloc that Rust's global allocator calls.
+ALLOCATORS = re.compile(r"_rjem_(mallocx?|calloc|realloc|rallocx)")
 
 Send = Callable[[Connection, int], Awaitable[object]]
 
