@@ -17,6 +17,7 @@ use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
 use shoal_model::NodeId;
+use shoal_store::Store;
 
 /// The kernel removes an address that has not been renewed for about this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,18 +41,24 @@ impl AddressHandover {
         Self { mesh: mesh.clone(), held }
     }
 
-    /// If this node holds the address, waits until `successor` has announced it.
-    pub async fn wait_for(&self, successor: &NodeId) {
+    /// If this node holds the address, waits until another node leads and has announced it.
+    pub async fn wait_for_leader(&self, store: &Store) {
         let Some(address) = *self.held.borrow() else { return };
-        let to = Address::new(successor, Holder::ACTOR);
         let taken_over = async {
-            while self.mesh.call::<Holder>(&to, (), HANDOVER_TIMEOUT).await.is_ok_and(|held| held != Some(address)) {
+            while self.is_pending(address, store.leader()).await {
                 sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(HANDOVER_TIMEOUT, taken_over).await.is_err() {
-            tracing::warn!(%address, %successor, "the new leader has not taken over the floating API address");
+            tracing::warn!(%address, "releasing the floating API address, although no new leader holds it");
         }
+    }
+
+    async fn is_pending(&self, address: IpAddr, leader: Option<String>) -> bool {
+        let successor = leader.map(|name| NodeId(name.into())).filter(|node| node != self.mesh.me());
+        let Some(successor) = successor else { return true };
+        let to = Address::new(&successor, Holder::ACTOR);
+        self.mesh.call::<Holder>(&to, (), HANDOVER_TIMEOUT).await.is_ok_and(|held| held != Some(address))
     }
 }
 

@@ -33,7 +33,7 @@ use shoal_world::entropy::SystemEntropy;
 
 /// A file in the data directory of a sandbox node, whose recorded PIDs may be those of another PID namespace.
 pub const SANDBOX_MARKER: &str = "sandbox.marker";
-/// How long the process may take to stop before it is killed. Draining its API takes up to 20 s.
+/// How long the process may take to stop before it is killed. Draining its API takes up to 22 s.
 const STOP_DEADLINE: Duration = Duration::from_secs(30);
 /// How often the lock is looked at while waiting.
 const POLL: Duration = Duration::from_millis(50);

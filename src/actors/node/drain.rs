@@ -7,7 +7,6 @@ use tokio::time::timeout;
 use crate::stopping::StoppingNodes;
 use shoal_api::request::drain::ApiDrain;
 use shoal_kube::resource::id;
-use shoal_model::NodeId;
 use shoal_store::Store;
 
 /// How long a former leader waits for its successor to serve.
@@ -28,10 +27,8 @@ pub(super) async fn run(api: &ApiDrain, store: &Store, stopping: &StoppingNodes)
         store.step_aside().await;
         if !store.leads() {
             // Events are not in the Raft log. The successor copies the newest ones from this node before it serves.
-            let _ = timeout(SUCCESSOR_TIMEOUT, store.of(id::EVENTS).barrier()).await;
-            if let Some(successor) = store.leader() {
-                stopping.address.wait_for(&NodeId(successor.into())).await;
-            }
+            let events = store.of(id::EVENTS);
+            let _ = tokio::join!(timeout(SUCCESSOR_TIMEOUT, events.barrier()), stopping.address.wait_for_leader(store));
         }
     }
 }
