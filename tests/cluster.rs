@@ -2,6 +2,8 @@
 
 mod cluster {
     pub mod adoption;
+    #[cfg(test)]
+    pub mod allocator;
     pub mod apply;
     pub mod bad_input;
     pub mod command_line;

@@ -1,6 +1,6 @@
 //! Returns unused memory to the operating system.
 //!
-//! The allocator releases free pages only during later allocations, and each thread releases only its own. An idle node
+//! The allocator releases free pages only during later allocations, and each thread has its own cache. An idle node
 //! would therefore keep its peak. One thread of the node process prompts the others to collect, and expires the entries
 //! of caches that have no timer of their own.
 
@@ -40,11 +40,11 @@ thread_local! {
 /// What the allocator is asked to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Collection {
-    /// Give up the empty pages of the calling thread.
+    /// Empty the cache of the calling thread.
     Thread,
     /// Also return all free pages to the operating system. This can take long.
     Process,
-    /// Also return the gaps between blocks. This delays the allocations of other threads.
+    /// Also return the free memory of C libraries.
     Full,
 }
 
