@@ -203,10 +203,11 @@ def disk_mib(directory: Path) -> float:
 
 
 async def measure(binary: str, voter: Voter) -> Figures:
+    # Before the requests, whose buffers stay resident for some seconds.
+    process = Path(f"/proc/{voter.node.pid}/status").read_text()
     async with connected(voter.node) as connection:
         metrics = (await connection.expect(200, "GET", "/metrics")).decode()
     status = json.loads(await output(binary, "status", "--data", str(voter.data), "-o", "json"))
-    process = Path(f"/proc/{voter.node.pid}/status").read_text()
     store, audit = voter.data / "store", disk_mib(voter.data / "audit")
 
     def metric(name: str) -> float:
