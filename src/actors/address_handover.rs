@@ -1,7 +1,7 @@
 //! Lets a node process that stops keep the floating API address until its successor has it.
 //!
 //! While no machine has the address, a new connection can fail with "no route to host" instead of waiting. 0.2.0 rejects the
-//! question, and the address is then released at once.
+//! question, which ends the wait.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::senders;
 use shoal_mesh::address::{Address, Class, Rejection};
@@ -28,6 +29,8 @@ pub struct AddressHandover {
     mesh: Mesh,
     /// The address that this node holds.
     pub held: watch::Sender<Option<IpAddr>>,
+    /// Cancelled when this node no longer waits for a successor.
+    pub ended: CancellationToken,
 }
 
 /// Reports the address that this node holds. It has no handle on the mesh that owns it.
@@ -38,11 +41,12 @@ impl AddressHandover {
     pub fn serve(mesh: &Mesh) -> Self {
         let (held, receiver) = watch::channel(None);
         mesh.exports().serve::<Holder>(Holder::ACTOR, Arc::new(Holder(receiver)));
-        Self { mesh: mesh.clone(), held }
+        Self { mesh: mesh.clone(), held, ended: CancellationToken::new() }
     }
 
     /// If this node holds the address, waits until another node leads and has announced it.
     pub async fn wait_for_leader(&self, store: &Store) {
+        let _end = self.ended.clone().drop_guard();
         let Some(address) = *self.held.borrow() else { return };
         let taken_over = async {
             while self.is_pending(address, store.leader()).await {

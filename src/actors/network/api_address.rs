@@ -9,6 +9,7 @@ use std::time::Duration;
 use ractor::ActorProcessingErr;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use crate::service::Service as Task;
 use crate::settings::LiveSettings;
@@ -53,6 +54,8 @@ pub struct ApiAddress {
     pub drain: Arc<ApiDrain>,
     /// Publishes the address that this node holds.
     pub held: watch::Sender<Option<IpAddr>>,
+    /// Cancelled when a stopping process no longer waits for a successor.
+    pub handover_ended: CancellationToken,
 }
 
 impl ApiAddress {
@@ -87,9 +90,9 @@ impl ApiAddress {
             } else {
                 address.filter(|address| self.is_holder(*address, leader.as_deref()))
             };
-            // A process that stops releases the address when it exits, after the successor has announced it.
-            let is_stopping = self.drain.closing().is_cancelled();
-            if let Some(address) = held.take_if(|held| wanted != Some(*held) && !is_stopping) {
+            // A process that stops keeps the address until the successor has announced it.
+            let is_handing_over = self.drain.closing().is_cancelled() && !self.handover_ended.is_cancelled();
+            if let Some(address) = held.take_if(|held| wanted != Some(*held) && !is_handing_over) {
                 self.link.release_floating(address).await?;
                 tracing::info!(%address, "released the floating API address");
             }

@@ -114,6 +114,7 @@ impl StartSettings {
             api,
             drain: core.service.drain.clone(),
             held: core.stopping.as_ref().map(|stopping| stopping.address.held.clone()).unwrap_or_default(),
+            handover_ended: core.stopping.as_ref().map(|stopping| stopping.address.ended.clone()).unwrap_or_default(),
         };
         task.child()
     }
