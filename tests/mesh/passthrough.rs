@@ -108,8 +108,13 @@ fn a_large_list_arrives_whole(voter: &Machine, d: &Machine) {
     let file = d.data.with_file_name("large.yaml");
     std::fs::write(&file, objects).expect("a manifest");
     d.kubectl(&["create", "-f", file.to_str().expect("a plain path")]);
-    let list = |api: &Machine| api.kubectl(&["get", "--raw", "/api/v1/namespaces/default/configmaps"]);
-    let (direct, passed) = (list(voter), list(d));
+    let path = "/api/v1/namespaces/default/configmaps";
+    let direct = voter.kubectl(&["get", "--raw", path]);
+    // A write of any resource changes the resourceVersion of the next list.
+    let list: serde_json::Value = serde_json::from_str(&direct).expect("JSON");
+    let version = list["metadata"]["resourceVersion"].as_str().expect("a resourceVersion");
+    d.kubectl(&["create", "secret", "generic", "between-the-lists"]);
+    let passed = d.kubectl(&["get", "--raw", &format!("{path}?resourceVersion={version}&resourceVersionMatch=Exact")]);
     assert!(direct.len() > MANY * LARGE && direct == passed, "{} and {} bytes", direct.len(), passed.len());
     d.kubectl(&["delete", "-f", file.to_str().expect("a plain path"), "--wait=false"]);
 }
