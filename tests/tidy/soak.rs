@@ -108,6 +108,13 @@ fn soak_records_no_partial_run_and_no_uncommitted_tree() {
 }
 
 #[test]
+fn soak_runs_a_step_that_follows_conformance_in_a_list() {
+    let repository = Repository::new(&[("peer", PASSING), ("conformance", PASSING), ("churn", PASSING)]);
+    repository.succeed("scripts/soak peer conformance churn");
+    assert_eq!(repository.take_ran(), "peer conformance churn");
+}
+
+#[test]
 fn soak_selects_groups_and_rejects_unknown_steps() {
     let repository = Repository::new(&[("vm-a", PASSING), ("vm-b", PASSING), ("vmware", PASSING)]);
     repository.succeed("scripts/soak vm");
