@@ -15,6 +15,7 @@ const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Closes the API, and then transfers the leadership. The floating API address follows the leader, and its move would
 /// reset the connections that are still open.
 pub(super) async fn run(api: &ApiDrain, store: &Store, stopping: &StoppingNodes) {
+    let _end_handover = stopping.address.ended.clone().drop_guard();
     let mut unfinished = api.finish_requests().await;
     // First, so that a voter whose request for a pod is rejected knows that it should wait.
     stopping.announce(store).await;
