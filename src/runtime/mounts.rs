@@ -7,6 +7,7 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
@@ -107,11 +108,16 @@ pub fn forbid_execution(point: &Path) -> io::Result<()> {
 }
 
 fn mount_tmpfs(source: &str, point: &Path, options: &str) -> io::Result<()> {
+    /// Remembered, because the kernel logs an error for each attempt.
+    static LACKS_NOSWAP: AtomicBool = AtomicBool::new(false);
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let mount = |options: &str| mount(Some(source), point, Some("tmpfs"), flags, Some(options));
+    if LACKS_NOSWAP.load(Ordering::Relaxed) {
+        return Ok(mount(options)?);
+    }
     // What is in memory stays off the disk. Kernels before 6.4 cannot promise it.
     match mount(&format!("{options},noswap")) {
-        Err(Errno::EINVAL) => Ok(mount(options)?),
+        Err(Errno::EINVAL) => Ok(mount(options).inspect(|()| LACKS_NOSWAP.store(true, Ordering::Relaxed))?),
         other => Ok(other?),
     }
 }
