@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// Consecutive failures that withdraw the traffic of a node whose edge process has responded before.
 const FAILURE_THRESHOLD: u32 = 2;
+/// The most silence that one failed probe shows: its 300 ms and the wait for the next. Any more is the prober's own delay.
+const MAX_SILENCE_PER_FAILURE: Duration = Duration::from_millis(400);
 
 /// The state of a suspected node's edge process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +29,7 @@ pub struct EdgeHistory {
     failures: u32,
     /// The start of the first of the consecutive failed probes.
     failing_since: Duration,
-    /// The time from then to the end of the last failed probe.
+    /// The time from then to the end of the last failed probe, as far as the number of probes covers it.
     failing_for: Duration,
 }
 
@@ -49,7 +51,8 @@ impl EdgeHistory {
             self.failing_since = started;
         }
         self.failures = self.failures.saturating_add(1);
-        self.failing_for = ended.saturating_sub(self.failing_since);
+        let covered = MAX_SILENCE_PER_FAILURE.saturating_mul(self.failures);
+        self.failing_for = ended.saturating_sub(self.failing_since).min(covered);
     }
 
     /// The state, if an edge process is gone after failing for `timeout`.
@@ -67,11 +70,11 @@ impl EdgeHistory {
 mod tests {
     use super::*;
 
-    /// Runs one probe of 300 ms for each character; `+` is a response.
-    fn state_after(probes: &str) -> EdgeState {
-        let mut history = EdgeHistory::default();
+    /// Runs one probe of `duration_ms` for each character; `+` is a response.
+    fn state_after(probes: &str, duration_ms: u64) -> EdgeState {
+        let (mut history, duration) = (EdgeHistory::default(), Duration::from_millis(duration_ms));
         for (index, probe) in (0..).zip(probes.chars()) {
-            history.record(probe == '+', Duration::from_millis(index * 300), Duration::from_millis(index * 300 + 300));
+            history.record(probe == '+', duration * index, duration * (index + 1));
         }
         history.state(Duration::from_secs(1))
     }
@@ -87,7 +90,14 @@ mod tests {
             ("+---+-", EdgeState::Serving),
             ("+----", EdgeState::Gone),
         ] {
-            assert_eq!(state_after(probes), expect, "{probes}");
+            assert_eq!(state_after(probes, 300), expect, "{probes}");
+        }
+    }
+
+    #[test]
+    fn a_stall_of_the_prober_does_not_count_as_silence() {
+        for (probes, expect) in [("-", EdgeState::Failing), ("+--", EdgeState::Failing), ("---", EdgeState::Gone)] {
+            assert_eq!(state_after(probes, 5_000), expect, "{probes}");
         }
     }
 }
