@@ -28,6 +28,8 @@ INTENDED = [
     # The layout of the cgroup v1 mounts is the host's; Shoal also makes the tmpfs above them read-only.
     r".*: mount /sys/fs/cgroup",
     r"privileged.*: mount /sys/fs/cgroup/.*",
+    # In a shared PID namespace, the embedded runtime mounts only the hierarchies in which the container has a cgroup.
+    r"shared-processes: mount /sys/fs/cgroup/systemd",
 ]
 
 
