@@ -128,7 +128,9 @@ async fn announce(session: &Session, deployment: &str, port: u16) -> Result<(), 
 }
 
 async fn wait_for_greeting(url: &str) -> Result<(), Failure> {
-    let http = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build()?;
+    // The default TLS configuration fails on a host without CA certificates, even for plain HTTP.
+    let tls = shoal_tls::ServerVerifier::new(shoal_tls::TrustStore::cached_system()).client_config(None)?;
+    let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(REQUEST_TIMEOUT).build()?;
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
         // The greeting fits into the first chunk, and another server's response could be of any size.

@@ -22,7 +22,10 @@ fn demo_serves_and_client_commands_follow_the_conventions() {
     assert!(output.contains(&url) && !output.contains("hello-host-port") && !output.contains("deleted"), "{output}");
     node.shoal(&["demo", "--delete"]);
 
-    let output = node.shoal(&["demo", "--port", &port]);
+    // As on a host without the package ca-certificates.
+    let no_certificates = tempfile::tempdir().unwrap();
+    let mut demo = node.command(SHOAL, &["demo", "--port", &port]);
+    let output = run(demo.env("SSL_CERT_DIR", no_certificates.path()).env_remove("SSL_CERT_FILE"));
     assert!(output.contains(&url), "{output}");
     let response = run(Command::new("curl").args(["-fsS", "--noproxy", "*", "--max-time", "30", &url]));
     assert_eq!(response.trim(), "hello from Shoal");
