@@ -45,7 +45,11 @@ pub async fn get(flags: &ConfigFlags, key: Option<&str>, is_json: bool) -> Resul
         all.retain(|setting| setting.scope == "cluster");
         return print(&all, is_json);
     };
-    let missing = || Failure::new(format!("{key} is a node setting: run `sudo shoal config get {key}` on the node"));
+    let missing = || {
+        Failure::new(format!(
+            "{key} is a node setting: run `sudo shoal config get {key}` on the node, without KUBECONFIG or --kubeconfig"
+        ))
+    };
     let setting = all.iter().find(|setting| setting.key == key).ok_or_else(missing)?;
     std::println!("{}", if is_json { serde_json::to_string_pretty(setting)? } else { setting.value.clone() });
     Ok(())

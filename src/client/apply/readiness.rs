@@ -75,11 +75,12 @@ fn missing_replicas(kind: &str, object: &Value) -> Option<String> {
         "StatefulSet" => (replicas, status("availableReplicas"), status("updatedReplicas")),
         "Deployment" => {
             let ready = status("availableReplicas").min(status("updatedReplicas"));
-            let is_rolling = !is_observed(object) || status("replicas") > status("updatedReplicas");
+            let has_old_pods = status("replicas") > status("updatedReplicas");
             if ready < replicas {
-                return Some(format!("{ready} of {replicas} replicas are available"));
+                let counted = if has_old_pods { "updated replicas" } else { "replicas" };
+                return Some(format!("{ready} of {replicas} {counted} are available"));
             }
-            return is_rolling.then(|| "the rollout has not finished".to_owned());
+            return (has_old_pods || !is_observed(object)).then(|| "the rollout has not finished".to_owned());
         }
         _ => {
             let ready = status("readyReplicas");
@@ -133,6 +134,10 @@ mod tests {
                 json!({ "desiredNumberScheduled": 2, "numberAvailable": 2, "updatedNumberScheduled": updated });
             json!({ "status": status })
         };
+        let deployment = |available: u64, updated: u64| {
+            let status = json!({ "replicas": 2, "availableReplicas": available, "updatedReplicas": updated });
+            json!({ "spec": { "replicas": 2 }, "status": status })
+        };
         let with =
             |name: &str, status: &str| json!({ "status": { "conditions": [{ "type": name, "status": status }] } });
         for (kind, object, expected) in [
@@ -144,6 +149,8 @@ mod tests {
             ("DaemonSet", daemons(1), "1 of 2 pods are updated"),
             ("DaemonSet", daemons(2), "Ready"),
             ("Deployment", with("Progressing", "False"), "Waiting"),
+            ("Deployment", deployment(1, 2), "1 of 2 replicas are available"),
+            ("Deployment", deployment(2, 0), "0 of 2 updated replicas are available"),
             ("Job", with("Complete", "True"), "Ready"),
             ("Job", with("Failed", "True"), "Failed"),
             ("Job", json!({ "status": { "failed": 2 } }), "Waiting"),
