@@ -8,16 +8,16 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::directory::UpgradeDirectory;
 use super::verify::{self, OWN_BINARY};
-use shoal_mesh::address::{Address, Class, Rejection};
+use shoal_mesh::address::{Address, CallError, Class, Rejection};
 use shoal_mesh::fabric::Duplex;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Stream, Streams};
 use shoal_mesh::sender::Senders;
-use shoal_model::NodeId;
+use shoal_model::{Backoff, NodeId};
 use shoal_procedure::upgrade::operation::{Checksum, OfferedBinary};
 use shoal_world::task::spawn_blocking;
 
@@ -31,6 +31,15 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const SERVE_TIMEOUT: Duration = Duration::from_mins(30);
 /// The number of transfers that a node serves at once. Further ones wait.
 const MAX_SERVED: usize = 16;
+const MAX_RETRIES: usize = 5;
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(8));
+
+enum FetchError {
+    /// Another attempt can succeed.
+    Interrupted(io::Error),
+    /// The source refused, or this node cannot store the binary.
+    Permanent(io::Error),
+}
 
 struct BinaryServer {
     directory: UpgradeDirectory,
@@ -48,7 +57,7 @@ pub(super) fn serve(mesh: &Mesh, directory: UpgradeDirectory) {
     mesh.exports().serve_streams(ACTOR, VERSION..=VERSION, Senders::Members, Arc::new(server));
 }
 
-/// Writes the offered binary to its partial file. The caller verifies it.
+/// Writes the offered binary to its partial file. The caller verifies it. An interrupted transfer starts again.
 pub(super) async fn fetch(
     mesh: &Mesh,
     source: &str,
@@ -56,17 +65,53 @@ pub(super) async fn fetch(
     directory: &UpgradeDirectory,
 ) -> io::Result<()> {
     let address = Address::new(&NodeId(source.into()), ACTOR);
+    let started = Instant::now();
+    let mut delays = RETRY_BACKOFF.delays().take(MAX_RETRIES);
+    loop {
+        let error = match fetch_once(mesh, &address, offer, directory).await {
+            Ok(()) => return Ok(()),
+            Err(FetchError::Permanent(error)) => return Err(error),
+            Err(FetchError::Interrupted(error)) => error,
+        };
+        // A network that is too slow for the source's time limit would fail each further attempt too.
+        let Some(delay) = delays.next().filter(|_| started.elapsed() < SERVE_TIMEOUT) else { return Err(error) };
+        tracing::warn!(source, %error, "failed to fetch the binary; retrying");
+        sleep(delay).await;
+    }
+}
+
+async fn fetch_once(
+    mesh: &Mesh,
+    address: &Address,
+    offer: &OfferedBinary,
+    directory: &UpgradeDirectory,
+) -> Result<(), FetchError> {
     let header = Bytes::from(offer.sha256.to_string());
-    let (_, mut duplex) =
-        mesh.open(&address, Class::Bulk, VERSION, header, STALL_TIMEOUT).await.map_err(io::Error::other)?;
+    let (_, mut duplex) = mesh.open(address, Class::Bulk, VERSION, header, STALL_TIMEOUT).await?;
     for offset in (0..offer.size_bytes).step_by(CHUNK_BYTES as usize) {
         let mut chunk = vec![0; CHUNK_BYTES.min(offer.size_bytes - offset) as usize];
-        timeout(STALL_TIMEOUT, duplex.receive.read_exact(&mut chunk)).await??;
+        let received = timeout(STALL_TIMEOUT, duplex.receive.read_exact(&mut chunk)).await;
+        received.map_err(io::Error::from).flatten().map_err(FetchError::Interrupted)?;
         let directory = directory.clone();
         let sha256 = offer.sha256.clone();
-        spawn_blocking(move || directory.write_chunk(&sha256, offset, &chunk)).await??;
+        let written = spawn_blocking(move || directory.write_chunk(&sha256, offset, &chunk)).await;
+        written.map_err(io::Error::from).flatten().map_err(FetchError::Permanent)?;
     }
     Ok(())
+}
+
+impl From<CallError> for FetchError {
+    fn from(error: CallError) -> Self {
+        match &error {
+            // A node that has just started does not serve binaries yet.
+            CallError::Refused(Rejection::Busy | Rejection::UnknownActor(_))
+            | CallError::Unreachable(_)
+            | CallError::Timeout
+            | CallError::Lost(_)
+            | CallError::Shed(_) => Self::Interrupted(io::Error::other(error)),
+            CallError::Refused(_) => Self::Permanent(io::Error::other(error)),
+        }
+    }
 }
 
 #[async_trait]
@@ -104,3 +149,6 @@ impl Stream for ServedBinary {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
