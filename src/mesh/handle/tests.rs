@@ -604,6 +604,29 @@ async fn a_byte_stream_is_granted_or_refused_here_and_there() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn byte_stream_survives_several_replacements_of_its_connection() {
+    let world = world();
+    let (a, b) = world.pair();
+    b.mesh.exports().serve_streams("reverse", 1..=1, Senders::Members, Arc::new(Reverse));
+    let address = Address::new(&id("b"), "reverse");
+    let (_, mut duplex) = a.mesh.open(&address, Class::Bulk, 1, Bytes::from_static(b"x"), SECOND).await.unwrap();
+    sleep(5 * SECOND).await;
+    let redialler = world.network.join(&id("a"), at("z"));
+    let mut replacements = Vec::new();
+    for _ in 0..4 {
+        replacements.push(crate::fabric::Fabric::dial(&*redialler, &id("b"), at("b")).await.unwrap());
+        sleep(SECOND / 10).await;
+    }
+    assert_eq!(b.mesh.links().counters().opened.get(), 5);
+    assert_eq!(world.network.count(&id("a"), &id("b")), 3, "one link in place and two retired ones");
+    duplex.send.write_all(b"abc").await.unwrap();
+    duplex.send.shutdown().await.unwrap();
+    let mut read = Vec::new();
+    duplex.receive.read_to_end(&mut read).await.unwrap();
+    assert_eq!(read, b"cba");
+}
+
+#[tokio::test(start_paused = true)]
 async fn garbage_ends_only_its_own_connection_and_is_counted() {
     let world = world();
     let (a, b) = world.pair();

@@ -375,7 +375,11 @@ impl Links {
         if let Some(waiting) = entry.dialling.take() {
             waiting.send_replace(Some(Some(kept.clone())));
         }
-        let ended = (entry.retired.len() > MAX_RETIRED).then(|| entry.retired.remove(0));
+        let ended = (entry.retired.len() > MAX_RETIRED).then(|| {
+            // The oldest link often carries a long stream. The newest is spared, because calls may be on their way to it.
+            let quiet = entry.retired.iter().take(MAX_RETIRED).position(|link| link.is_quiet());
+            entry.retired.remove(quiet.unwrap_or(0))
+        });
         (kept, ended)
     }
 }
