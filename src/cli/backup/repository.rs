@@ -212,13 +212,14 @@ fn to_json(manifest: &BackupManifest) -> Value {
 }
 
 fn row(manifest: &BackupManifest) -> Vec<String> {
+    let images = manifest.volumes.iter().filter(|volume| holds_images(&volume.name)).count();
     vec![
         manifest.id.clone(),
         Timestamp::parse(&manifest.time).map_or_else(String::new, Timestamp::rfc3339),
         state(manifest).to_owned(),
         if manifest.scheduled { "scheduled" } else { "manual" }.to_owned(),
         manifest.cluster.chars().take(8).collect(),
-        format!("{}/{}", manifest.volumes.len(), manifest.expected_volumes().len()),
+        format!("{}/{}", manifest.volumes.len() - images, manifest.expected_volumes().len().saturating_sub(images)),
         format_size(manifest.size_bytes()),
         format_size(manifest.added_bytes()),
     ]
@@ -240,4 +241,20 @@ fn counted(count: usize, noun: &str) -> String {
 
 fn exit_code(is_failed: bool) -> ExitCode {
     if is_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn list_does_not_count_pushed_images_as_volumes() {
+        let saved = |name: &str| SavedVolume { name: name.into(), ..SavedVolume::default() };
+        let manifest = BackupManifest {
+            volumes: vec![saved("pvc-1"), saved("images_shop"), saved("pvc-2")],
+            missing: vec![OmittedVolume { name: "pvc-3".into(), ..OmittedVolume::default() }],
+            ..BackupManifest::default()
+        };
+        assert_eq!(row(&manifest)[5], "2/3");
+    }
 }
