@@ -41,6 +41,8 @@ fn cluster_settings_reach_every_node_and_differences_are_named() {
     b.wait_ready();
     wait_until("b is named", PATIENCE, || same(notices(&a)?, vec![format!("b {TOLERATION} differs")]));
     assert_eq!(value(&b, "network.vxlan_port").unwrap(), "8472");
+    let remote = a.try_shoal(&["config", "get", "control.eligible"]).unwrap_err();
+    assert!(remote.contains("on the node, without KUBECONFIG or --kubeconfig"), "{remote}");
     let difference = format!("node b has {TOLERATION} = \"20s\"");
     assert!(a.shoal(&["status"]).contains(&difference) && b.whole_log().contains(&difference));
 

@@ -92,3 +92,16 @@ class ResumeTest(SandboxTest):
         ):
             self.assert_fails(command, error)
         self.succeed("test ! -e target")
+
+    def test_release_locks_only_its_own_directory(self) -> None:
+        # The first release starts the second while it holds the lock.
+        self.write_script(
+            "scripts/tools",
+            """
+            [ -z "$SECOND" ] || RELEASE_DIRECTORY=$SECOND SECOND= scripts/release
+            echo "the second release got the lock" >&2
+            exit 1""",
+        )
+        self.succeed(COMMIT)
+        self.assert_fails("SECOND=target/publish scripts/release", "another release is writing")
+        self.assert_fails("SECOND=target/trial/publish scripts/release", "the second release got the lock")
