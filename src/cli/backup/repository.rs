@@ -212,14 +212,15 @@ fn to_json(manifest: &BackupManifest) -> Value {
 }
 
 fn row(manifest: &BackupManifest) -> Vec<String> {
-    let images = manifest.volumes.iter().filter(|volume| holds_images(&volume.name)).count();
+    let saved = manifest.volumes.iter().filter(|volume| !holds_images(&volume.name)).count();
+    let expected = manifest.expected_volumes().into_iter().filter(|name| !holds_images(name)).count();
     vec![
         manifest.id.clone(),
         Timestamp::parse(&manifest.time).map_or_else(String::new, Timestamp::rfc3339),
         state(manifest).to_owned(),
         if manifest.scheduled { "scheduled" } else { "manual" }.to_owned(),
         manifest.cluster.chars().take(8).collect(),
-        format!("{}/{}", manifest.volumes.len() - images, manifest.expected_volumes().len().saturating_sub(images)),
+        format!("{saved}/{expected}"),
         format_size(manifest.size_bytes()),
         format_size(manifest.added_bytes()),
     ]
@@ -250,9 +251,10 @@ mod tests {
     #[test]
     fn list_does_not_count_pushed_images_as_volumes() {
         let saved = |name: &str| SavedVolume { name: name.into(), ..SavedVolume::default() };
+        let missing = |name: &str| OmittedVolume { name: name.into(), ..OmittedVolume::default() };
         let manifest = BackupManifest {
             volumes: vec![saved("pvc-1"), saved("images_shop"), saved("pvc-2")],
-            missing: vec![OmittedVolume { name: "pvc-3".into(), ..OmittedVolume::default() }],
+            missing: vec![missing("pvc-3"), missing("images_blog")],
             ..BackupManifest::default()
         };
         assert_eq!(row(&manifest)[5], "2/3");
