@@ -53,6 +53,8 @@ pub struct UpgradeNode {
 struct NodeMemory {
     /// The `Prepare` or `Switch` in progress. A successful `Switch` stays until the process ends.
     job: Option<UpgradeCommand>,
+    /// The operation of the latest `Prepare` or `Switch`, even if that arrived during another job.
+    requested: Option<u64>,
     prepared: Option<(u64, BinaryInfo)>,
     failure: Option<NodeFailure>,
     finalizes_at: Option<Instant>,
@@ -199,9 +201,11 @@ impl UpgradeNode {
         let is_stored = self.directory.has_binary(&sha256);
         match source {
             _ if is_stored => {}
-            Some(source) => transfer::fetch(&self.peers.mesh, source, offer, &self.directory)
-                .await
-                .map_err(|error| context(&format!("failed to fetch the binary from node {source}"), error))?,
+            Some(source) => {
+                transfer::fetch(&self.peers.mesh, source, offer, &self.directory, &|| self.is_job_current())
+                    .await
+                    .map_err(|error| context(&format!("failed to fetch the binary from node {source}"), error))?
+            }
             None if self.directory.partial(&sha256).exists() => {}
             None => return Err(io::Error::other("the uploaded binary is gone; run the command again")),
         }
@@ -217,6 +221,12 @@ impl UpgradeNode {
         checked.await.map_err(refused)?;
         let report = verify::trial_run(&self.directory.binary(&sha256), level).await.map_err(refused)?;
         Ok(BinaryInfo { sha256, version: report.version, feature_level: report.feature_level })
+    }
+
+    /// Returns false if another operation, such as a rollback, waits for the end of the job.
+    fn is_job_current(&self) -> bool {
+        let state = self.state.lock();
+        matches!(&state.job, Some(UpgradeCommand::Prepare { operation, .. }) if state.requested == Some(*operation))
     }
 
     /// Writes the trial for the guard. Returns false if the command is obsolete.
@@ -320,8 +330,9 @@ impl UpgradeNode {
     async fn execute(&self, command: UpgradeCommand) -> io::Result<()> {
         match command {
             UpgradeCommand::Report => {}
-            UpgradeCommand::Prepare { .. } | UpgradeCommand::Switch { .. } => {
+            UpgradeCommand::Prepare { operation, .. } | UpgradeCommand::Switch { operation, .. } => {
                 let mut state = self.state.lock();
+                state.requested = Some(operation);
                 if state.job.is_none() {
                     state.job = Some(command);
                     self.has_job.notify_one();

@@ -57,12 +57,14 @@ pub(super) fn serve(mesh: &Mesh, directory: UpgradeDirectory) {
     mesh.exports().serve_streams(ACTOR, VERSION..=VERSION, Senders::Members, Arc::new(server));
 }
 
-/// Writes the offered binary to its partial file. The caller verifies it. An interrupted transfer starts again.
+/// Writes the offered binary to its partial file. The caller verifies it.
+/// An interrupted transfer starts again while `is_wanted` returns true.
 pub(super) async fn fetch(
     mesh: &Mesh,
     source: &str,
     offer: &OfferedBinary,
     directory: &UpgradeDirectory,
+    is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> io::Result<()> {
     let address = Address::new(&NodeId(source.into()), ACTOR);
     let started = Instant::now();
@@ -74,7 +76,8 @@ pub(super) async fn fetch(
             Err(FetchError::Interrupted(error)) => error,
         };
         // A network that is too slow for the source's time limit would fail each further attempt too.
-        let Some(delay) = delays.next().filter(|_| started.elapsed() < SERVE_TIMEOUT) else { return Err(error) };
+        let may_retry = started.elapsed() < SERVE_TIMEOUT && is_wanted();
+        let Some(delay) = delays.next().filter(|_| may_retry) else { return Err(error) };
         tracing::warn!(source, %error, "failed to fetch the binary; retrying");
         sleep(delay).await;
     }
@@ -103,7 +106,7 @@ async fn fetch_once(
 impl From<CallError> for FetchError {
     fn from(error: CallError) -> Self {
         match &error {
-            // A node that has just started does not serve binaries yet.
+            // A source that is starting has no actor yet. It can serve the binary later if it runs that binary.
             CallError::Refused(Rejection::Busy | Rejection::UnknownActor(_))
             | CallError::Unreachable(_)
             | CallError::Timeout

@@ -69,7 +69,7 @@ impl Fixture {
     }
 
     async fn fetch(&self) -> io::Result<()> {
-        fetch(&self.mesh, "n1", &self.offer, &self.target).await
+        fetch(&self.mesh, "n1", &self.offer, &self.target, &|| true).await
     }
 
     fn received(&self) -> Vec<u8> {
@@ -78,7 +78,9 @@ impl Fixture {
 
     /// Breaks the connection after the first chunk has arrived.
     async fn interrupt(&self) {
+        let deadline = Instant::now() + STALL_TIMEOUT;
         while self.received().is_empty() {
+            assert!(Instant::now() < deadline, "no chunk arrived");
             sleep(Duration::from_millis(5)).await;
         }
         assert!(self.received().len() < self.content.len(), "the transfer ended before the interruption");
@@ -116,6 +118,14 @@ async fn fetch_fails_if_the_source_stays_unreachable() {
     assert_eq!(fixture.fetch().await.unwrap_err().to_string(), "node n1 is unreachable");
     let elapsed = started.elapsed();
     assert!((Duration::from_secs(23)..Duration::from_mins(4)).contains(&elapsed), "{elapsed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_does_not_retry_if_the_binary_is_no_longer_wanted() {
+    let fixture = Fixture::new();
+    let fetching = fetch(&fixture.mesh, "n1", &fixture.offer, &fixture.target, &|| false);
+    let (result, ()) = tokio::join!(fetching, fixture.interrupt());
+    result.unwrap_err();
 }
 
 #[tokio::test(start_paused = true)]
