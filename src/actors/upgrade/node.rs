@@ -204,7 +204,7 @@ impl UpgradeNode {
             Some(source) => {
                 transfer::fetch(&self.peers.mesh, source, offer, &self.directory, &|| self.is_job_current())
                     .await
-                    .map_err(|error| context(&format!("failed to fetch the binary from node {source}"), error))?
+                    .map_err(|error| context(&format!("failed to fetch the binary from node {source}"), error))?;
             }
             None if self.directory.partial(&sha256).exists() => {}
             None => return Err(io::Error::other("the uploaded binary is gone; run the command again")),
