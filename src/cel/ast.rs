@@ -180,4 +180,25 @@ impl Expr {
             Some(next)
         })
     }
+
+    /// Whether this expression names `variable` outside the comprehensions that declare the same name.
+    pub fn reads(&self, variable: &str) -> bool {
+        let mut pending = vec![self];
+        while let Some(next) = pending.pop() {
+            match &next.kind {
+                ExprKind::Ident(name) if name == variable => return true,
+                ExprKind::Comprehension(fold) => {
+                    pending.extend([&fold.range, &fold.init]);
+                    if fold.accumulator != variable {
+                        pending.push(&fold.result);
+                        if fold.variable != variable && fold.second_variable.as_deref() != Some(variable) {
+                            pending.extend([&fold.condition, &fold.step]);
+                        }
+                    }
+                }
+                _ => pending.extend(next.children()),
+            }
+        }
+        false
+    }
 }

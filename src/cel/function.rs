@@ -84,6 +84,8 @@ pub struct Overload {
     pub cost_needs_resolution: bool,
     /// The operand that is a regular expression. A constant one is compiled with the program.
     pub regex_operand: Option<usize>,
+    /// Whether the implementation receives lists of any item type, and checks the items itself.
+    pub checks_items: bool,
 }
 
 impl Overload {
@@ -104,6 +106,7 @@ impl Overload {
             cost: None,
             cost_needs_resolution: false,
             regex_operand: None,
+            checks_items: false,
         }
     }
 
@@ -134,10 +137,19 @@ impl Overload {
         Self { regex_operand: Some(operand), ..self }
     }
 
+    /// For a function that upstream binds once for all of its overloads.
+    #[must_use]
+    pub const fn checking_items(self) -> Self {
+        Self { checks_items: true, ..self }
+    }
+
     #[inline]
     pub fn accepts(&self, operands: &[Value<'_>]) -> bool {
         self.params.len() == operands.len()
-            && self.params.iter().zip(operands).all(|(param, value)| param.accepts(value))
+            && self.params.iter().zip(operands).all(|pair| match pair {
+                (Param::List(_), Value::List(_)) if self.checks_items => true,
+                (param, value) => param.accepts(value),
+            })
     }
 }
 

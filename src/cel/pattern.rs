@@ -301,7 +301,10 @@ impl<'t> Translation<'t> {
     fn brace(&mut self) -> Result<(), String> {
         let inner: String = self.rest.clone().take_while(|next| *next != '}').take(16).collect();
         let (min, max) = inner.split_once(',').unwrap_or((&inner, ""));
-        let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        // For Go, a count with a leading zero is no number.
+        let is_number = |text: &str| {
+            matches!(text.as_bytes(), [b'0'] | [b'1'..=b'9', ..]) && text.bytes().all(|byte| byte.is_ascii_digit())
+        };
         let closes = self.rest.clone().nth(inner.chars().count()) == Some('}');
         if !closes || !is_number(min) || !(max.is_empty() || is_number(max)) {
             self.out.push_str(r"\{");

@@ -266,9 +266,8 @@ impl<'p> Planner<'p> {
     #[inline(never)]
     fn bind(&mut self, fold: &'p Comprehension) -> Op {
         // cel-go evaluates the value only if the name is read.
-        let is_name = |expr: &Expr| matches!(&expr.kind, ExprKind::Ident(name) if *name == fold.accumulator);
         let value = self.plan(&fold.init);
-        let value = if fold.result.descendants().any(is_name) { value } else { Op::Constant(Value::Null) };
+        let value = if fold.result.reads(&fold.accumulator) { value } else { Op::Constant(Value::Null) };
         self.locals.push(&fold.accumulator);
         let body = self.plan(&fold.result);
         self.locals.pop();

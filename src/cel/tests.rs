@@ -15,7 +15,7 @@ const SCHEMA: &str = r#"{"type": "object", "properties": {
     "port": {"x-kubernetes-int-or-string": true}, "data": {"type": "string", "format": "byte"},
     "wait": {"type": "string", "format": "duration"}, "day": {"type": "string", "format": "date"},
     "at": {"type": "string", "format": "date-time"}, "wrong": {"type": "integer"},
-    "numbers": {"type": "array", "items": {"type": "integer"}},
+    "numbers": {"type": "array", "items": {"type": "integer"}}, "empty": {"type": "array", "items": {"type": "integer"}},
     "set": {"type": "array", "items": {"type": "integer"}, "x-kubernetes-list-type": "set"},
     "labels": {"type": "object", "additionalProperties": {"type": "string"}},
     "tables": {"type": "array", "items": {"type": "array", "x-kubernetes-list-type": "map",
@@ -24,7 +24,7 @@ const SCHEMA: &str = r#"{"type": "object", "properties": {
 
 const OBJECT: &str = r#"{"name": "web", "long": "a name of thirty-one characters", "a-b": 1, "nothing": null, "ratio": 2,
     "port": "http", "data": "aGk=", "wait": "2 days", "day": "2020-02-29", "at": "2020-02-29T01:00:00+01:00",
-    "wrong": "1", "numbers": [1, 2, 3], "set": [1, 2], "labels": {"b": "2", "a": "1"},
+    "wrong": "1", "numbers": [1, 2, 3], "empty": [], "set": [1, 2], "labels": {"b": "2", "a": "1"},
     "tables": [[{"k": "a", "v": 1}, {"k": "b", "v": 2}], [{"k": "b", "v": 2}, {"k": "a", "v": 1}], [{"k": "a", "v": 3}]]}"#;
 
 fn declaration() -> Arc<DeclType> {
@@ -137,6 +137,8 @@ fn run_time_errors() {
         ("'a'.matches(self.name + ')')", "error parsing regexp: unexpected ): `web)`"),
         ("optional.none().value()", "optional.none() dereference"),
         ("[1, 2].transformMapEntry(i, v, {0: v})", "insert failed: key 0 already exists"),
+        ("object.name.all(x, true)", "got 'types.String', expected iterable type"),
+        ("object.name.all(i, x, true)", "unsupported comprehension range type: types.String"),
         ("true && 1 / 0 > 0", "division by zero"),
         ("[1, 0].exists_one(x, 1 / x > 0)", "division by zero"),
     ]);
@@ -162,6 +164,7 @@ fn macros_and_optionals() {
         has(self.name) && !has(self.absent) && !has(self.nothing) && has(object.nothing) && !has(object.?a.b)
         self.?absent.orValue('x') == 'x' && object.?labels.a.value() == '1' && !self.numbers[?3].hasValue()
         self.?name.optMap(n, n.size()).value() == 3 && !self.?name.optFlatMap(n, self.labels[?n]).hasValue()
+        optional.of([1]).optMap(x, x.map(x, x + 1)).value() == [2] && optional.of(1).optMap(x, [2].all(y, x < y)).value()
         [?self.?absent, ?self.?name] == ['web'] && {?'a': optional.ofNonZeroValue('')} == {}",
     );
 }
@@ -172,6 +175,8 @@ fn schema_decides_how_json_is_read() {
         "self.a__dash__b == 1 && object['a-b'] == 1 && type(self.ratio) == double && type(object.ratio) == int
         self.port == 'http' && self.data == b'hi' && self.wait == duration('48h') && self.day == self.at
         self.set == [2, 1] && self.numbers != [3, 2, 1] && (self.set + [2, 3]).size() == 3
+        [] + self.set == [2, 1] && optional.ofNonZeroValue([] + self.empty).hasValue()
+        optional.ofNonZeroValue(self.empty.distinct()).hasValue() && optional.ofNonZeroValue(self.empty.sort()).hasValue()
         self.tables[0] == self.tables[1] && object.tables[0] != object.tables[1]
         (self.tables[0] + self.tables[2]).map(row, row.v) == [3, 2]",
     );
@@ -200,6 +205,14 @@ fn costs_follow_cel_go() {
         ("{'a': [self.name]}", 42),
     ] {
         assert_eq!(run(source).1, cost, "{source}");
+    }
+}
+
+#[test]
+fn shadowed_variable_of_opt_map_costs_as_much_as_an_unused_one() {
+    for body in ["[1].all(y, y > 0)", "[1].all(i, y, y > 0)", "optional.of(1).optMap(y, y)"] {
+        let with_variable = |name: &str| run(&format!("self.?name.optMap({name}, {body})"));
+        assert_eq!(with_variable("y"), with_variable("unused"), "{body}");
     }
 }
 

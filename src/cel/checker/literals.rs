@@ -42,6 +42,8 @@ fn invalid_argument(call: &Call, patterns: &mut Patterns) -> Option<Issue> {
     let ExprKind::Literal(literal) = &argument.kind else { return None };
     let is_valid = match (call.function.as_str(), literal) {
         ("duration", Literal::String(text)) => parse_duration(text).is_some(),
+        // cel-go declares this overload, but every call of it fails.
+        ("duration", Literal::Int(_)) => false,
         ("timestamp", Literal::String(text)) => Timestamp::parse(text).is_some_and(|time| time.checked().is_ok()),
         ("timestamp", Literal::Int(seconds)) => Timestamp::from_seconds(*seconds).is_ok(),
         // cel-go takes the first argument for the pattern even in the global form, `matches(text, pattern)`.

@@ -90,6 +90,7 @@ fn checker_errors_have_upstream_texts() {
         ),
         ("'a'.matches('(')", "invalid matches argument"),
         ("duration('1 day')", "invalid duration argument"),
+        ("duration(5)", "invalid duration argument"),
         ("timestamp('2020')", "invalid timestamp argument"),
         (
             "'%d'.format(['a'])",

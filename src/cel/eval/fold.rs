@@ -34,7 +34,7 @@ impl<'a> Evaluator<'_, 'a> {
                 self.iterate(fold, &mut accumulator)
             }),
             Value::Map(map) => self.iterate_map(fold, map, &mut accumulator),
-            other => return Err(not_iterable(other)),
+            other => return Err(not_iterable(fold, other)),
         };
         self.locals.truncate(scope);
         if let Err(Some(fatal)) = finished {
@@ -159,7 +159,7 @@ impl<'a> Evaluator<'_, 'a> {
 type Flow = Result<(), Option<EvalError>>;
 
 #[cold]
-fn not_iterable(range: &Value<'_>) -> EvalError {
+fn not_iterable(fold: &FoldNode, range: &Value<'_>) -> EvalError {
     let name = match range {
         Value::Null => "types.Null",
         Value::Bool(_) => "types.Bool",
@@ -168,5 +168,9 @@ fn not_iterable(range: &Value<'_>) -> EvalError {
         Value::String(_) => "types.String",
         other => other.type_name(),
     };
-    EvalError::new(format!("got '{name}', expected iterable type"))
+    EvalError::new(if fold.two_variables {
+        format!("unsupported comprehension range type: {name}")
+    } else {
+        format!("got '{name}', expected iterable type")
+    })
 }

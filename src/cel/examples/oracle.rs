@@ -20,8 +20,14 @@ const SHOWN_MAX: usize = 40;
 const FIELDS: [&str; 6] = ["compile", "type", "result", "error", "cost", "estimate"];
 
 /// Error messages that need to agree only in this part.
-const REWORDED: [&str; 5] =
-    ["Syntax error", "error parsing regexp: ", "no such overload", "expected iterable type", "invalid qualifier type"];
+const REWORDED: [&str; 6] = [
+    "Syntax error",
+    "error parsing regexp: ",
+    "no such overload",
+    "expected iterable type",
+    "unsupported comprehension range type",
+    "invalid qualifier type",
+];
 
 /// Go accepts a repeated flag and rejects a repeated repetition. Rust's parser does the opposite.
 const REDUNDANT_REGEX: [&str; 9] = ["?ii", "**", "++", "*+", "+*", "?*", "?+", "???", "+??"];
@@ -95,9 +101,6 @@ fn deliberate_difference(field: &str, expression: &str, theirs: &Verdict, ours: 
             if has(theirs, field, "failed resolution of") && has(ours, field, "does not support field selection") =>
         {
             "the details of an error message"
-        }
-        "cost" if expression.matches("Map(x, ").count() > 1 && mentions(&[".optMap(", ".optFlatMap("]) => {
-            "the cost of nested optMap"
         }
         "cost" if both("error", "") || theirs.contains_key("absorbed") => "the cost of a failed evaluation",
         "estimate" if number(ours).min(number(theirs)) > UNBOUNDED => "an estimate without a bound",

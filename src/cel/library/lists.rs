@@ -52,12 +52,14 @@ pub const OVERLOADS: &[Overload] = &[
 ];
 
 const fn sort(id: &'static str, params: &'static [Param], result: Param) -> Overload {
-    Overload::member("sort", id, params, result, sort_by_keys).cost_if_resolved(pairwise_cost)
+    Overload::member("sort", id, params, result, sort_by_keys).checking_items().cost_if_resolved(pairwise_cost)
 }
 
 /// The function that the `sortBy` macro expands to.
 const fn sort_by(id: &'static str, params: &'static [Param]) -> Overload {
-    Overload::member("@sortByAssociatedKeys", id, params, ANY, sort_by_keys).cost_if_resolved(pairwise_cost)
+    Overload::member("@sortByAssociatedKeys", id, params, ANY, sort_by_keys)
+        .checking_items()
+        .cost_if_resolved(pairwise_cost)
 }
 
 fn set_cost(operands: &[Value<'_>], passes: u64) -> u64 {
@@ -160,8 +162,12 @@ fn reverse<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'
 }
 
 fn distinct<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
+    let input = list(operands, 0)?;
+    if input.is_empty() {
+        return Ok(Value::List(input.clone()));
+    }
     let mut unique = Vec::new();
-    'items: for item in list(operands, 0)?.to_vec(cx.meter)? {
+    'items: for item in input.to_vec(cx.meter)? {
         cx.meter.work(unique.len() * VALUE_SIZE)?;
         for seen in &unique {
             if is_true(item.equals(seen, cx.meter))? {
@@ -175,10 +181,11 @@ fn distinct<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<
 
 /// Sorts the first operand by the last one. The sort is stable, and NaN comes last.
 fn sort_by_keys<'a>(cx: &mut CallContext<'_>, operands: &[Value<'a>]) -> EvalResult<'a> {
-    let items = list(operands, 0)?.to_vec(cx.meter)?;
+    let input = list(operands, 0)?;
+    let items = input.to_vec(cx.meter)?;
     let keys = list(operands, operands.len().saturating_sub(1))?.to_vec(cx.meter)?;
     debug_assert_eq!(items.len(), keys.len(), "the macro derives one key from each item");
-    let Some(first) = keys.first() else { return Ok(items.into()) };
+    let Some(first) = keys.first() else { return Ok(Value::List(input.clone())) };
     if !is_ordered(first) {
         return Err(EvalError::new("list elements must be comparable"));
     }

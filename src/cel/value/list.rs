@@ -119,6 +119,10 @@ impl<'a> List<'a> {
 
     /// Appends `other`. In a set or map list, an item replaces the one with the same identity.
     pub fn concat(&self, other: &Self, meter: &mut Meter) -> Result<Self, EvalError> {
+        // As in cel-go, the result is then `other` itself, with its list type.
+        if self.is_empty() && self.kind().is_none() {
+            return Ok(other.clone());
+        }
         if other.is_empty() {
             return Ok(self.clone());
         }
