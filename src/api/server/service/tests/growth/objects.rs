@@ -97,7 +97,8 @@ fn field_value(field: &str, index: usize, generated: Value) -> Value {
 
 fn leaf(type_name: &str, schema: &Value, index: usize) -> Value {
     match (schema["type"].as_str(), schema["format"].as_str()) {
-        _ if type_name.ends_with(".Quantity") => json!((index + 1).to_string()),
+        // The server rewrites the first one as `1M`, so an update changes the stored object at every size.
+        _ if type_name.ends_with(".Quantity") => json!((index + 1_000_000).to_string()),
         _ if type_name.ends_with(".MicroTime") => json!("2026-01-01T00:00:00.000000Z"),
         (Some("string"), Some("date-time")) => json!("2026-01-01T00:00:00Z"),
         (Some("string"), Some("byte")) => json!(format!("{index:08}")),
