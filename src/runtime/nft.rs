@@ -318,10 +318,15 @@ pub async fn list(arguments: &[&str]) -> Result<Option<String>, Error> {
 
 /// `nft` writes each word separately. A pipe would wake this process thousands of times, so the output goes to a file.
 async fn capture(arguments: &[&str]) -> std::io::Result<Option<String>> {
-    let mut output = File::from(memfd_create(c"nft", MFdFlags::MFD_CLOEXEC)?);
     let mut command = tokio::process::Command::new("nft");
-    command.args(arguments).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(Stdio::null());
-    if !command.kill_on_drop(true).status().await?.success() {
+    command.args(arguments).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+    // SELinux denies that file to a confined `nft` and substitutes `/dev/null`, so every table would look empty.
+    if crate::selinux::is_enabled() {
+        let output = command.output().await?;
+        return Ok(output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned()));
+    }
+    let mut output = File::from(memfd_create(c"nft", MFdFlags::MFD_CLOEXEC)?);
+    if !command.stdout(output.try_clone()?).status().await?.success() {
         return Ok(None);
     }
     let mut bytes = Vec::new();
