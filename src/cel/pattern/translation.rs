@@ -158,9 +158,9 @@ impl<'t> Translation<'t> {
         Ok(())
     }
 
-    /// What follows `\p` or `\x` in braces.
+    /// What follows `\p` or `\x` in braces. Go has no `\u`, but stored schemas may have it.
     fn braced_name(&mut self, escape: char) {
-        if matches!(escape, 'p' | 'P' | 'x') && self.rest.peek() == Some(&'{') {
+        if matches!(escape, 'p' | 'P' | 'x' | 'u' | 'U') && self.rest.peek() == Some(&'{') {
             for next in self.rest.by_ref() {
                 self.out.push(next);
                 if next == '}' {

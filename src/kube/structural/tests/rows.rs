@@ -410,6 +410,7 @@ pub const PATTERNS: &[(&str, &str, &str)] = &[
     (r"\bfoo\b", "a foo", "afoo"),
     (r"^\Qa.b\E$", "a.b", "aab"),
     (r"^\p{Greek}\x{3b1}$", "αα", "aa"),
+    (r"^a\u{0020}\U{0062}$", "a b", "ab"),
     (r"^[\p{L}\p{Z}\p{N}_.:/=+\-@]{1,128}$", "Größe 名前=٣", "a€"),
     (r"^\p{Lu}\p{L}{0,1000}$", "Ärger", "ärger"),
     (r"^(?i)straße-é$", "STRAßE-É", "straße-e"),
