@@ -157,7 +157,11 @@ impl<'a> Evaluator<'_, 'a> {
 
     #[inline(never)]
     fn bind(&mut self, [value, body]: &'a [Op; 2]) -> EvalResult<'a> {
-        let value = self.operand(value)?;
+        // cel-go binds the value as an accumulator, which replaces an empty list with one that has no list type.
+        let value = match self.operand(value)? {
+            Ok(Value::List(list)) if list.is_empty() => Ok(Value::from(Vec::<Value<'a>>::new())),
+            other => other,
+        };
         self.locals.push(value);
         let outcome = self.eval(body);
         self.locals.pop();

@@ -177,6 +177,8 @@ fn schema_decides_how_json_is_read() {
         self.set == [2, 1] && self.numbers != [3, 2, 1] && (self.set + [2, 3]).size() == 3
         [] + self.set == [2, 1] && optional.ofNonZeroValue([] + self.empty).hasValue()
         optional.ofNonZeroValue(self.empty.distinct()).hasValue() && optional.ofNonZeroValue(self.empty.sort()).hasValue()
+        !optional.ofNonZeroValue(self.empty.sortBy(x, x)).hasValue()
+        !self.?empty.optFlatMap(list, optional.ofNonZeroValue(list)).hasValue()
         self.tables[0] == self.tables[1] && object.tables[0] != object.tables[1]
         (self.tables[0] + self.tables[2]).map(row, row.v) == [3, 2]",
     );
