@@ -19,7 +19,7 @@ use crate::budget::{Meter, VALUE_SIZE};
 use crate::error::EvalError;
 use alphabet::Alphabet;
 use stacking::stacked_repetition;
-use translation::Translation;
+use translation::{TOO_LARGE, translate};
 
 /// The work of compiling all expressions of one object, in the unit of [`Meter::work`]. One evaluation has as much.
 /// A typical expression takes 30,000.
@@ -44,8 +44,6 @@ const FOLD_WORK: usize = 8;
 /// The work of parsing one byte of an expression, and the fixed work of any attempt.
 const SOURCE_WORK: usize = 256;
 const ATTEMPT_WORK: usize = 4 << 10;
-
-const TOO_LARGE: &str = "expression nests too deeply or is too large";
 
 /// A compiled expression.
 #[derive(Debug, Clone)]
@@ -177,7 +175,7 @@ impl Patterns {
 
     fn build(&mut self, text: &str) -> Result<Matcher, String> {
         self.charge(text.len().saturating_mul(SOURCE_WORK).saturating_add(ATTEMPT_WORK))?;
-        let translated = Translation::new(text).run()?;
+        let translated = translate(text)?;
         self.charge(class_work(&translated))?;
         let parsed = regex_syntax::parse(&translated).map_err(|error| {
             let message = error.to_string();

@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::TOO_LARGE;
+pub(super) const TOO_LARGE: &str = "expression nests too deeply or is too large";
 
 /// Repetitions in Go: `a{1001}` is refused.
 const REPETITIONS_MAX: u32 = 1000;
@@ -13,18 +13,18 @@ const UNICODE_CLASSES_MAX: usize = 1000;
 
 /// Rewrites what Go reads in another way: classes like `\d` are ASCII only, `[` and `&&` within a class are characters, and
 /// so is a `{` that starts no repetition.
-pub(super) struct Translation<'t> {
+pub(super) fn translate(text: &str) -> Result<String, String> {
+    Translation { rest: text.chars().peekable(), out: String::new(), unicode_classes: 0 }.run()
+}
+
+struct Translation<'t> {
     rest: Peekable<Chars<'t>>,
     out: String,
     unicode_classes: usize,
 }
 
-impl<'t> Translation<'t> {
-    pub(super) fn new(text: &'t str) -> Self {
-        Self { rest: text.chars().peekable(), out: String::new(), unicode_classes: 0 }
-    }
-
-    pub(super) fn run(mut self) -> Result<String, String> {
+impl Translation<'_> {
+    fn run(mut self) -> Result<String, String> {
         while let Some(next) = self.rest.next() {
             match next {
                 '\\' => self.escape()?,
