@@ -48,6 +48,12 @@ impl Drop for RedirectFile {
 /// The caller must retain the file until the browser has logged in.
 pub(super) fn open(link: &str) -> Option<RedirectFile> {
     let program = variable("BROWSER").or_else(|| default_opener().map(str::to_owned))?;
+    // A static binary finds only the users of /etc/passwd. Without the user, the browser would run as root.
+    #[cfg(unix)]
+    if let Some(uid) = sudo_uid().filter(|_| sudo_user().is_none()) {
+        warnings::print(&format!("failed to look up user {uid}, who ran sudo; open the link yourself"));
+        return None;
+    }
     let directory = redirect_directory();
     match RedirectFile::create(&directory, link) {
         Ok(file) => {
@@ -119,9 +125,13 @@ fn redirect_directory() -> PathBuf {
 }
 
 #[cfg(unix)]
+fn sudo_uid() -> Option<String> {
+    variable("SUDO_UID").filter(|_| Uid::effective().is_root())
+}
+
+#[cfg(unix)]
 fn sudo_user() -> Option<User> {
-    let uid = variable("SUDO_UID").filter(|_| Uid::effective().is_root())?;
-    User::from_uid(Uid::from_raw(uid.parse().ok()?)).ok()?
+    User::from_uid(Uid::from_raw(sudo_uid()?.parse().ok()?)).ok()?
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -83,3 +83,21 @@ test("the command passes its link to $BROWSER in a private file", async ({ clust
     await dashboard.stop();
   }
 });
+
+test("the command starts no browser as root if the user who ran sudo is unknown", async ({
+  cluster,
+  anonymousPage,
+}) => {
+  const browser = join(cluster.directory, "root-browser");
+  await writeFile(browser, '#!/bin/sh\ntouch "$0.started"\n', { mode: 0o755 });
+  const dashboard = await startDashboard(cluster, [], browser, "54321");
+  try {
+    await expect.poll(dashboard.messages).toContain("failed to look up user 54321");
+    const page = await anonymousPage();
+    await page.goto(await dashboard.nextLink());
+    await expectLoggedIn(page, ADMINISTRATOR);
+    expect(existsSync(`${browser}.started`)).toBe(false);
+  } finally {
+    await dashboard.stop();
+  }
+});

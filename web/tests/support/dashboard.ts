@@ -16,6 +16,8 @@ export interface Dashboard {
   nextLink: () => Promise<string>;
   /** Gives a browser context its cookie and its page secret, without loading a page. */
   logIn: (context: BrowserContext) => Promise<void>;
+  /** The standard error so far. */
+  messages: () => string;
   stop: () => Promise<void>;
 }
 
@@ -29,9 +31,16 @@ export function secretHeader(context: BrowserContext): { "X-Shoal-Dashboard": st
 }
 
 /** Starts the command as the administrator, unless `args` name another kubeconfig. It opens `browser`, if given. */
-export async function startDashboard(cluster: Cluster, args: string[] = [], browser?: string): Promise<Dashboard> {
+export async function startDashboard(
+  cluster: Cluster,
+  args: string[] = [],
+  browser?: string,
+  sudoUid = "",
+): Promise<Dashboard> {
   const flags = ["--port=0", "--server", cluster.server(), ...(browser ? [] : ["--no-open"]), ...args];
-  const child = spawn(cluster.binary, ["dashboard", ...flags], { env: { ...env, BROWSER: browser, SUDO_UID: "" } });
+  const child = spawn(cluster.binary, ["dashboard", ...flags], {
+    env: { ...env, BROWSER: browser, SUDO_UID: sudoUid },
+  });
   const closed = once(child, "close");
   let messages = "";
   child.stderr.on("data", (chunk: Buffer) => (messages += chunk.toString()));
@@ -48,6 +57,7 @@ export async function startDashboard(cluster: Cluster, args: string[] = [], brow
   return {
     origin,
     nextLink,
+    messages: () => messages,
     async logIn(context) {
       const code = new URL(await nextLink()).hash.replace("#code=", "");
       const headers = { Origin: origin, "X-Shoal-Dashboard": "1" };
