@@ -154,6 +154,9 @@ fn workload_reports_the_root_cause_once() {
     expect(&[workload("StatefulSet", 1, json!({})), denied()], "PodSecurityViolation", "cannot create pods");
     expect(&[workload("StatefulSet", 1, json!({ "replicas": 1, "readyReplicas": 1 })), denied()], "Healthy", "1 of 1");
     expect(&[workload("StatefulSet", 0, json!({})), denied()], "Asleep", "zero");
+    let mut sleeping = workload("Deployment", 0, json!({}));
+    sleeping["metadata"]["annotations"] = json!({ "shoal.dev/asleep": "1" });
+    expect(&[sleeping], "Asleep", "\"It wakes on the next connection.\"");
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl<'w> Workload<'w> {
         let is_observed = number(body, "/status/observedGeneration") >= self.object.meta.generation.unwrap_or(0);
         if desired == 0 && (is_observed || !is_daemon_set) {
             let summary = match select::annotation(self.object, ASLEEP_ANNOTATION) {
-                Some(_) => "It is asleep, and wakes on the next connection.",
+                Some(_) => "It wakes on the next connection.",
                 None if is_daemon_set => return self.check_without_nodes(checks),
                 None => "It is scaled to zero.",
             };
