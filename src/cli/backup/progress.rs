@@ -55,10 +55,20 @@ pub(crate) fn describe_size(bytes: u64) -> String {
     if bytes < 1 << 10 { format!("{bytes}B") } else { format_size(bytes) }
 }
 
+/// For example `1 pod` or `2 pods`.
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
     fn size_in_a_sentence_always_has_a_unit() {
         assert_eq!([28, 1023, 1024].map(super::describe_size), ["28B", "1023B", "1Ki"]);
+    }
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!([0, 1, 2].map(|count| super::counted(count, "pod")), ["0 pods", "1 pod", "2 pods"]);
     }
 }

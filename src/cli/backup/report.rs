@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
+use super::progress::counted;
 use super::volumes::{VolumeAction, VolumeOutcome};
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::{FAILED, Failure};
@@ -94,8 +95,10 @@ impl RestoreReport {
         let RestoreTotals { created, updated, deleted, same, own, left_to_controllers } = self.totals;
         println!(
             "{}created {created}, updated {updated}, deleted {deleted}; {same} unchanged, {own} managed by the cluster \
-             and skipped, {left_to_controllers} pods left to their controllers",
-            if is_dry_run { "would have: " } else { "" }
+             and skipped, {} left to {}",
+            if is_dry_run { "would have: " } else { "" },
+            counted(left_to_controllers as usize, "pod"),
+            if left_to_controllers == 1 { "its controller" } else { "their controllers" }
         );
         for note in &self.notes {
             eprintln!("note: {note}");

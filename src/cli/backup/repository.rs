@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio_util::compat::FuturesAsyncReadCompatExt as _;
 
 use super::access::{ApiHosts, read_repository_flags};
-use super::progress::{describe_size, format_size};
+use super::progress::{counted, describe_size, format_size};
 use crate::arguments::backup::BackupFlags;
 use crate::client::{self, Session};
 use crate::failure::{FAILED, Failure};
@@ -234,10 +234,6 @@ fn state(manifest: &BackupManifest) -> &'static str {
     } else {
         "partial"
     }
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn exit_code(is_failed: bool) -> ExitCode {

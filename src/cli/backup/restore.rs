@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::access::{ApiHosts, is_repository};
 use super::images::ImageRestore;
-use super::progress::PhaseProgress;
+use super::progress::{PhaseProgress, counted};
 use super::report::RestoreReport;
 use super::survey::find_in_trash;
 use super::versions::ChosenBackup;
@@ -232,7 +232,7 @@ impl<'a> RestoreRun<'a> {
         let mut report = RestoreReport::of(&plan);
         let reallocated = std::mem::take(&mut plan.reallocated);
         let total = plan.writes();
-        eprintln!("restoring: {} changes to apply", plan.changes.len());
+        eprintln!("restoring: {} to apply", counted(plan.changes.len(), "change"));
         let mut progress = PhaseProgress::start();
         let mut done = 0;
         let mut batches = plan.batches(backup);
