@@ -227,6 +227,8 @@ pub fn connection_failure(failure: Failure, url: &str) -> Failure {
     let hint = if failure.message().contains("UnknownIssuer") {
         "the kubeconfig is for another cluster or predates a CA rotation; create a new one with `sudo shoal kubeconfig` \
          on a voter, or ask an administrator"
+    } else if failure.message().contains("dns error") {
+        "the host name does not resolve; correct it in the kubeconfig, or pass an address with --server"
     } else if is_loopback(url) {
         "is the node running? Start it with `sudo shoal up`"
     } else {
@@ -363,6 +365,12 @@ mod tests {
             |cause: &str| connection_failure(Failure::new(cause), "https://127.0.0.1:6443").message().to_owned();
         assert!(message("invalid peer certificate: UnknownIssuer").contains("predates a CA rotation"));
         assert!(message("Connection refused").contains("is the node running?"));
+    }
+
+    #[test]
+    fn an_unknown_host_name_is_not_blamed_on_a_stopped_node() {
+        let cause = Failure::new("client error (Connect): dns error: failed to lookup address information");
+        assert!(connection_failure(cause, "https://n1:6443").message().contains("the host name does not resolve"));
     }
 
     #[test]
