@@ -1,6 +1,6 @@
 //! The client of `shoal upgrade`. The leader executes the operation, so it continues if this process ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileExt as _;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -190,6 +190,7 @@ async fn follow(session: &Session, started: &UpgradeOperation) -> Result<(Upgrad
     eprintln!("the {name} has started, and continues if you interrupt this command");
     let mut responded = Instant::now();
     let mut shown = String::new();
+    let mut finished = BTreeSet::new();
     loop {
         sleep(POLL_INTERVAL).await;
         let line = match fetch_status(session).await {
@@ -204,7 +205,7 @@ async fn follow(session: &Session, started: &UpgradeOperation) -> Result<(Upgrad
                         )));
                     }
                     Some(latest) if latest.id == started.id && !latest.is_running() => return Ok((status, latest)),
-                    _ => display::progress(&status, started),
+                    _ => display::progress(&status, started, &mut finished),
                 }
             }
             Err(failure) if responded.elapsed() > OUTAGE_TIMEOUT => {

@@ -1,5 +1,7 @@
 //! The status of an upgrade as text.
 
+use std::collections::BTreeSet;
+
 use crate::get::table::ObjectTable;
 use shoal_procedure::upgrade::node::{NodeActivity, ObservedNode, UpgradeStatus};
 use shoal_procedure::upgrade::operation::{UpgradeGoal, UpgradeOperation, UpgradePhase};
@@ -12,7 +14,9 @@ pub(super) fn status(status: &UpgradeStatus) -> String {
         let UpgradeOperation { user, started, message, .. } = operation;
         text += &format!("Operation  {}, started by {user} at {started}\n", operation.goal.name());
         text += &match operation.phase {
-            UpgradePhase::Running => format!("State      running: {}\n", progress(status, operation)),
+            UpgradePhase::Running => {
+                format!("State      running: {}\n", progress(status, operation, &mut BTreeSet::new()))
+            }
             UpgradePhase::Succeeded => format!("State      succeeded: {message}\n"),
             UpgradePhase::Stopped => format!("State      stopped: {message}\n"),
         };
@@ -22,13 +26,21 @@ pub(super) fn status(status: &UpgradeStatus) -> String {
     text + &ObjectTable::plain(&["NODE", "ROLE", "BINARY", "PREVIOUS", "STATE"], rows).render(false)
 }
 
-/// One line about a running operation.
-pub(super) fn progress(status: &UpgradeStatus, operation: &UpgradeOperation) -> String {
+/// One line about a running operation. `finished` keeps the nodes that were done at their last report, because a
+/// leader that has just restarted has no report from the others.
+pub(super) fn progress(
+    status: &UpgradeStatus,
+    operation: &UpgradeOperation,
+    finished: &mut BTreeSet<String>,
+) -> String {
+    let is_done = |node: &&ObservedNode| match &node.report {
+        Some(report) => report.activity == NodeActivity::Idle && pending_target(&operation.goal, report).is_none(),
+        None => finished.contains(&node.name),
+    };
+    *finished = status.nodes.iter().filter(is_done).map(|node| node.name.clone()).collect();
     let reports = || status.nodes.iter().filter_map(|node| node.report.as_ref());
     let total = status.nodes.len();
-    let done = reports()
-        .filter(|report| report.activity == NodeActivity::Idle && pending_target(&operation.goal, report).is_none())
-        .count();
+    let done = finished.len();
     let verified = done + reports().filter(|report| report.prepared == Some(operation.id)).count();
     let is_preparing = reports().any(|report| report.activity == NodeActivity::Preparing);
     let count = match operation.goal {
@@ -89,4 +101,34 @@ fn row(node: &ObservedNode) -> Vec<String> {
     let previous = report.previous.as_ref().map_or_else(|| "<none>".to_owned(), ToString::to_string);
     let binary = format!("{} {}", report.running, report.architecture).trim_end().to_owned();
     vec![node.name.clone(), role, binary, previous, state.to_owned() + &failure.unwrap_or_default()]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn node_without_a_report_keeps_its_last_state() {
+        let operation = json!({
+            "format": 1, "id": 1, "goal": "rollback", "gate": { "settleSeconds": 1, "timeoutSeconds": 9 },
+            "user": "admin", "started": "", "phase": "Running", "message": "",
+        });
+        let operation = from_value(operation).unwrap();
+        let binary = json!({ "sha256": "a".repeat(64), "version": "0.3.0", "featureLevel": 1 });
+        let report = |activity| json!({ "running": binary, "enabled": true, "activity": activity, "hasQuorum": true });
+        let mut finished = BTreeSet::new();
+        for (a, b, done) in [
+            (report("idle"), report("restarting"), 1),
+            (Value::Null, Value::Null, 1),
+            (Value::Null, report("idle"), 2),
+            (report("onTrial"), Value::Null, 1),
+        ] {
+            let nodes = [("a", a), ("b", b)]
+                .map(|(name, report)| json!({ "name": name, "role": "voter", "report": report, "unsupported": false }));
+            let status = from_value(json!({ "featureLevel": 1, "nodes": nodes })).unwrap();
+            assert_eq!(progress(&status, &operation, &mut finished), format!("{done} of 2 nodes rolled back"));
+        }
+    }
 }
