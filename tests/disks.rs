@@ -18,13 +18,31 @@ pub fn use_separate() {
     IS_REQUESTED.store(true, Ordering::Relaxed);
 }
 
+fn is_requested() -> bool {
+    IS_REQUESTED.load(Ordering::Relaxed) || std::env::var_os("SHOAL_TEST_MOUNTS").is_some()
+}
+
+/// The number of entries of a directory, without the `lost+found` of a separate disk.
+pub fn count_entries(directory: &Path) -> usize {
+    let names = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").file_name());
+    names.filter(|name| name != "lost+found").count()
+}
+
+/// Whether no node has created this data directory, or has written to its separate disks.
+pub fn is_unused(data: &Path) -> bool {
+    if !is_requested() {
+        return !data.exists();
+    }
+    ["", "store", "runtime", "volumes"].map(|name| count_entries(&data.join(name))) == [3, 0, 0, 0]
+}
+
 /// The disks of one node. Dropping them unmounts them.
 pub struct SeparateDisks(PathBuf);
 
 impl SeparateDisks {
     /// Mounts new ext4 file systems, each with its `lost+found`.
     pub fn if_requested(data: &Path) -> Option<Self> {
-        if !IS_REQUESTED.load(Ordering::Relaxed) && std::env::var_os("SHOAL_TEST_MOUNTS").is_none() {
+        if !is_requested() {
             return None;
         }
         let disks = Self(data.to_owned());

@@ -24,7 +24,7 @@ fn founder_avoids_the_hosts_networks_and_joiners_that_overlap_are_refused() {
         refusal.contains("network.service_cidr 10.96.0.0/12 overlaps the address 10.99.0.11/24 on eth0"),
         "{refusal}"
     );
-    assert!(!founder.data.exists());
+    assert!(crate::disks::is_unused(&founder.data));
     founder.up(&[]);
     founder.wait_usable();
     assert_eq!(founder.field("service/kubernetes", ".spec.clusterIP"), "10.112.0.1");

@@ -74,7 +74,7 @@ fn a_claim_on_an_image_is_bounded_grows_and_has_no_way_out() {
     node.kubectl(&["delete", "pods,pvc", "--all", "--timeout=90s"]);
     node.eventually(&["get", "pv", "-o=name"], str::is_empty);
     node.shoal(&["undo", "--purge", "pvc/data"]);
-    let left = |name| std::fs::read_dir(node.kubeconfig().with_file_name(name)).unwrap().count();
+    let left = |name| crate::disks::count_entries(&node.kubeconfig().with_file_name(name));
     // The one entry is the empty trash.
     until("what is left", &[1, 0, 0, 0], || ["volumes", "volumes/.trash", "mounted", "plugins/staging"].map(left));
 }
