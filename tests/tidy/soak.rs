@@ -196,6 +196,17 @@ fn soak_tests_rejects_a_filter_that_matches_nothing() {
 }
 
 #[test]
+fn soak_tests_names_each_failed_test() {
+    let binary = std::env::current_exe().unwrap();
+    for jobs in [1, 2] {
+        let command = format!("TEST_JOBS={jobs} TEST_RUNNER=false scripts/soak-tests {} soak_tests_", binary.display());
+        let (code, output) = shell(&root(), &command);
+        assert!(code == 1 && output.contains("0 of 2 tests passed"), "{output}");
+        assert_eq!(output.matches("FAILED soak::soak_tests_").count(), 2, "{output}");
+    }
+}
+
+#[test]
 fn soak_passes_name_steps() {
     let steps = steps();
     let passes = fs::read_to_string(root().join(PASSES)).unwrap();
