@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cluster::node::run;
 
+/// The path of each disk below the data directory, and its size.
+const DISKS: [(&str, &str); 4] = [("", "8G"), ("store", "2G"), ("runtime", "8G"), ("volumes", "32G")];
+
 /// Each test is its own process.
 static IS_REQUESTED: AtomicBool = AtomicBool::new(false);
 
@@ -20,6 +23,11 @@ pub fn use_separate() {
 
 fn is_requested() -> bool {
     IS_REQUESTED.load(Ordering::Relaxed) || std::env::var_os("SHOAL_TEST_MOUNTS").is_some()
+}
+
+/// The mount points of the separate disks of this data directory. Empty unless they are requested.
+pub fn mount_points(data: &Path) -> Vec<PathBuf> {
+    DISKS.iter().filter(|_| is_requested()).map(|(name, _)| data.join(name)).collect()
 }
 
 /// The number of entries of a directory, without the `lost+found` of a separate disk.
@@ -33,7 +41,7 @@ pub fn is_unused(data: &Path) -> bool {
     if !is_requested() {
         return !data.exists();
     }
-    ["", "store", "runtime", "volumes"].map(|name| count_entries(&data.join(name))) == [3, 0, 0, 0]
+    DISKS.map(|(name, _)| count_entries(&data.join(name))) == [3, 0, 0, 0]
 }
 
 /// The disks of one node. Dropping them unmounts them.
@@ -47,7 +55,7 @@ impl SeparateDisks {
         }
         let disks = Self(data.to_owned());
         let image = data.with_extension("ext4");
-        for (name, size) in [("", "8G"), ("store", "2G"), ("runtime", "8G"), ("volumes", "32G")] {
+        for (name, size) in DISKS {
             run(Command::new("mkfs.ext4")
                 .args(["-q", "-E", "lazy_itable_init,lazy_journal_init"])
                 .arg(&image)

@@ -82,6 +82,10 @@ fn on_machine(node: &Node) -> Vec<String> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
     let of_node = |line: &&str| line.contains(&data);
     found.extend(mounts.lines().filter(of_node).map(|line| line.split(' ').nth(4).unwrap_or_default().to_owned()));
+    for disk in crate::disks::mount_points(&node.data.path().join("node")) {
+        let index = found.iter().position(|point| std::path::Path::new(point) == disk);
+        found.remove(index.expect("the node leaves its disks mounted"));
+    }
     let links = run(Command::new("ip").args(["-o", "link", "show"]));
     let bridge = node.bridge();
     found.extend(links.lines().filter(|line| line.contains(bridge)).map(|line| link_name(line).to_owned()));
