@@ -146,7 +146,7 @@ fn cni_plugins_get_their_del_after_a_reboot() {
     node.machine.kill_9();
     // Without the records, `shoal down` removes the containers, namespaces and links as a power cut does.
     let records = node.machine.data.join("cni");
-    let hidden = node.machine.data.with_file_name("hidden-records");
+    let hidden = node.machine.data.join("hidden-records");
     fs::rename(&records, &hidden).unwrap();
     let config = node.machine.data.with_file_name("test.toml");
     node.machine.local(&["down", "--config", config.to_str().unwrap()]).unwrap();
