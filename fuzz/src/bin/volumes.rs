@@ -36,6 +36,7 @@ const LISTING: &str = "<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/200
     <Contents><Key>a/%62&amp;</Key><Size>1</Size></Contents><CommonPrefixes><Prefix>a/c/</Prefix></CommonPrefixes>\
     <IsTruncated>false</IsTruncated><NextContinuationToken>a</NextContinuationToken>\
     <EncodingType>url</EncodingType></ListBucketResult>";
+const EMPTY_LISTING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
 
 shoal_fuzz::entry_points!(
     tree => [TREE.to_owned(), "da\n".repeat(255), "da\n".repeat(300)],
@@ -142,10 +143,11 @@ fn call_bucket(status: u16, body: &[u8], call: fn(&dyn FileStore) -> bool) -> bo
     block_on(async {
         let listener = TcpListener::bind(BUCKET).await.expect("the port is free");
         let serve = async {
-            // Later responses are empty, which ends a listing and the retries.
+            // Later responses are an empty page, which ends a listing and the retries of an invalid one.
             let mut remaining = body;
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(sandbox::respond(stream, [head.as_bytes(), std::mem::take(&mut remaining)].concat()));
+                let body = std::mem::replace(&mut remaining, EMPTY_LISTING.as_bytes());
+                tokio::spawn(sandbox::respond(stream, [head.as_bytes(), body].concat()));
             }
         };
         tokio::select! {
