@@ -58,7 +58,9 @@ fn upgrade_and_rollback_restart_one_node_at_a_time_under_writes() {
     for voter in [&a, &b, &c] {
         let directory = voter.data.join("upgrade").join(&new_checksum);
         fs::create_dir_all(&directory).expect("a directory");
-        fs::hard_link(&new, directory.join("shoal")).expect("a link");
+        let copy = directory.join("shoal");
+        // A link cannot cross to a separate disk.
+        fs::hard_link(&new, &copy).or_else(|_| fs::copy(&new, &copy).map(drop)).expect("a link or a copy");
     }
     a.kubectl(&["cordon", "w"]);
     upgrade(&b, &[text(&new), "--sha256", &new_checksum]).expect("an upgrade");
