@@ -36,7 +36,7 @@ const LISTING: &str = "<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/200
     <Contents><Key>a/%62&amp;</Key><Size>1</Size></Contents><CommonPrefixes><Prefix>a/c/</Prefix></CommonPrefixes>\
     <IsTruncated>false</IsTruncated><NextContinuationToken>a</NextContinuationToken>\
     <EncodingType>url</EncodingType></ListBucketResult>";
-const EMPTY_LISTING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
+const EMPTY_LISTING: &str = "<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></ListBucketResult>";
 
 shoal_fuzz::entry_points!(
     tree => [TREE.to_owned(), "da\n".repeat(255), "da\n".repeat(300)],
