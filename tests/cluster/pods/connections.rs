@@ -51,7 +51,10 @@ impl Drop for Forward {
 #[test]
 fn ports_of_a_pod_are_forwarded_over_websocket_and_spdy() {
     let node = Node::start("embedded");
-    node.apply(&pod("server", "", &[container("web", "args: [http-echo, --port, \"8080\", --text, forwarded]")]));
+    // kubectl exits if the pod refuses a connection, so the server must listen first.
+    let web = "args: [http-echo, --port, \"8080\", --text, forwarded], \
+               readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}";
+    node.apply(&pod("server", "", &[container("web", web)]));
     ready(&node, "server");
     for setting in [("KUBECTL_PORT_FORWARD_WEBSOCKETS", "true"), PORTS_BY_SPDY] {
         let forward = Forward::start(&node, setting, 8080);
