@@ -197,9 +197,12 @@ check_host() {
   elif ! report=$("$probe" install --help 2>&1); then
     fail "this host is unsupported: the binary in $name does not run ($report). Check the host's architecture and C library"
   # Releases before 0.3.0 have no check.
-  elif echo "$report" | grep -q -e --check && ! report=$("$probe" install --check -- "$@" 2>&1 </dev/null); then
-    # Without systemd, this may be the build of an image for another machine, and `shoal install` warns.
-    [ ! -d /run/systemd/system ] || { printf '%s\n' "$report" >&2; exit 1; }
+  elif echo "$report" | grep -q -e --check; then
+    report=$("$probe" install --check -- "$@" 2>&1 </dev/null) || case $? in
+      2) printf '%s\n' "$report" >&2; exit 2 ;; # An invalid flag.
+      # Without systemd, this may be the build of an image for another machine, and `shoal install` warns.
+      *) [ ! -d /run/systemd/system ] || { printf '%s\n' "$report" >&2; exit 1; } ;;
+    esac
   fi
   rm -rf "$work/probe"
 }
@@ -284,11 +287,11 @@ main() {
   trap 'rm -rf "$work"' EXIT
   trap 'exit 130' INT TERM HUP
   get_package
+  [ -z "$join" ] || set -- --join "$join" "$@"
+  [ -z "$token_file" ] || set -- --token-file "$token_file" "$@"
   check_host "$@"
   install_package
 
-  [ -z "$join" ] || set -- --join "$join" "$@"
-  [ -z "$token_file" ] || set -- --token-file "$token_file" "$@"
   [ -z "$token" ] || export SHOAL_TOKEN="$token"
   if [ -n "$units" ]; then
     "$shoal" install --units "$units" -- "$@"

@@ -1,4 +1,4 @@
-"""The signature checks of packaging/install.sh. tests/cluster/install_script.rs runs it with the real binary."""
+"""The checks of packaging/install.sh. tests/cluster/install_script.rs runs it with the real binary."""
 
 from sandbox import SandboxTest
 
@@ -75,6 +75,19 @@ class InstallTest(SandboxTest):
             ("''", "needs a value"),
         ):
             self.check(f"{SIGN} ../other", f"--public-key {key}", error)
+
+    def test_invalid_flag_ends_the_script_before_it_installs(self) -> None:
+        # The real binary would install itself on this host if the script went on.
+        self.write_script(
+            "shoal/bin/shoal",
+            '''echo "$*" >>ran
+            case $* in *--help) echo --check ;; *--node-lable*) echo unexpected argument; exit 2 ;; esac''',
+        )
+        self.succeed("tar -czf local.tar.gz shoal")
+        result = self.shell("sh install.sh --no-start --join seed:6443 local.tar.gz -- --node-lable")
+        self.assertEqual(result.returncode, 2, result.stderr)
+        self.assertIn("unexpected argument", result.stderr)
+        self.assertEqual(self.succeed("cat ran"), "install --help\ninstall --check -- --join seed:6443 --node-lable")
 
     def test_truncated_script_does_nothing(self) -> None:
         for missing in range(2, 16):
