@@ -16,6 +16,7 @@
 
 mod backend;
 mod catalog;
+mod check;
 mod coordinator;
 mod directory;
 mod error;

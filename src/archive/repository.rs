@@ -1,19 +1,19 @@
 //! A backup repository as its owner uses it: creating it, adding and reading backups, checking and pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rustic_core::repofile::{Chunker, MasterKey, SnapshotId};
-use rustic_core::{CheckOptions, ConfigOptions, Credentials, FileType, KeyOptions, LimitOption, OpenStatus};
-use rustic_core::{PruneOptions, ReadBackend as _, Repository, TreeId, WriteBackend as _};
+use rustic_core::{ConfigOptions, Credentials, FileType, KeyOptions, LimitOption, OpenStatus};
+use rustic_core::{PruneOptions, ReadBackend as _, Repository, WriteBackend as _};
 
 use crate::backend::ResticBackend;
 use crate::catalog::{BackupCatalog, BackupListing, CLUSTER};
+use crate::check::check;
 use crate::directory::DRAFT_SUFFIX;
-use crate::error::{Error, first_sentence};
+use crate::error::Error;
 use crate::files::FileStore;
 use crate::location::{RepositoryLocation, RepositorySecrets};
 use crate::lock::{LockMode, RepositoryLock};
@@ -114,8 +114,8 @@ impl BackupRepository {
     /// Reads, decrypts and hashes all data of the listed backups. Returns one message for each problem.
     pub fn verify(&self, listing: &BackupListing) -> Vec<String> {
         let mut problems = listing.unreadable.clone();
-        let trees = listing.snapshots.iter().map(|(.., tree)| *tree).collect();
-        let found = self.catalog(&self.store).open().and_then(|repository| check(&repository, trees));
+        let trees: Vec<_> = listing.snapshots.iter().map(|(.., tree)| *tree).collect();
+        let found = self.catalog(&self.store).open().and_then(|repository| check(&repository, &trees));
         problems.extend(describe_problems(CLUSTER, found));
         let mut volumes: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for volume in listing.backups.iter().flat_map(|backup| &backup.volumes) {
@@ -123,7 +123,7 @@ impl BackupRepository {
         }
         for (name, contents) in volumes {
             let trees: Result<BTreeSet<_>, _> = contents.into_iter().map(tree_id).collect();
-            let found = trees.and_then(|trees| check(&self.volume(&self.store, name)?.open()?, Vec::from_iter(trees)));
+            let found = trees.and_then(|trees| check(&self.volume(&self.store, name)?.open()?, &Vec::from_iter(trees)));
             problems.extend(describe_problems(&format!("{VOLUMES}/{name}"), found));
         }
         problems
@@ -290,15 +290,6 @@ fn collect_garbage(repository: &Repository<OpenStatus>, snapshots: &[SnapshotId]
 fn remove_drafts(store: &dyn FileStore, directory: &str) -> Result<(), Error> {
     let files = store.list(directory)?;
     Ok(files.iter().filter(|(path, _)| path.ends_with(DRAFT_SUFFIX)).try_for_each(|(path, _)| store.remove(path))?)
-}
-
-fn check(repository: &Repository<OpenStatus>, trees: Vec<TreeId>) -> Result<Vec<String>, Error> {
-    // rustic panics if a chunk is authentic but does not decompress.
-    let run = AssertUnwindSafe(|| repository.check_with_trees(CheckOptions::default().read_data(true), trees));
-    let findings = catch_unwind(run).map_err(|_| Error::Damaged("a pack cannot be decoded".into()))??;
-    // rustic does not export the type of the level. Its warnings are about leftovers of interrupted backups.
-    let errors = findings.0.iter().filter(|(level, _)| format!("{level:?}") == "Error");
-    Ok(errors.map(|(_, error)| first_sentence(&error.to_string())).collect())
 }
 
 fn describe_problems(directory: &str, found: Result<Vec<String>, Error>) -> Vec<String> {
