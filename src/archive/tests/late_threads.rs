@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -39,8 +39,7 @@ impl FileStore for UnevenStore {
         let is_tree = path.starts_with("volumes/data/data/") && range.is_some_and(|range| range.offset == 0);
         if is_tree && attempt <= self.failing_attempts {
             let is_late = *self.first_pack.lock().get_or_insert_with(|| path.into()) != path;
-            let deadline = Instant::now() + Duration::from_secs(30);
-            while is_late && self.attempts.load(Ordering::Relaxed) == attempt && Instant::now() < deadline {
+            for _ in (0..3000).take_while(|_| is_late && self.attempts.load(Ordering::Relaxed) == attempt) {
                 sleep(Duration::from_millis(10));
             }
             return Err(io::ErrorKind::ConnectionReset.into());
