@@ -3,11 +3,13 @@
 mod names;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rand::RngCore;
 use serde_json::{Value, json};
 
 use self::names::{AcceptedNames, NAME_FIELDS, NameType, Summary, group_of, names_in};
+use crate::core::garbage;
 use shoal_kube::catalog::Catalog;
 use shoal_kube::json::{at, list};
 use shoal_kube::kinds::{CLEANUP, custom_storage};
@@ -18,6 +20,10 @@ use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::rights::controllers::CRD_CONTROLLER;
 use shoal_plan::write::Condition;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
+
+/// How long after its deletion a definition waits for the garbage collector. A webhook may refuse a dependent's deletion.
+const DEPENDENTS_TIMEOUT: Duration = Duration::from_secs(60);
+const DEPENDENTS_POLL: Duration = Duration::from_millis(250);
 
 /// Establishes definitions, and empties those that are deleted.
 #[derive(Debug, Default)]
@@ -61,6 +67,9 @@ impl Controller for Definitions {
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         let Some(definition) = snapshot.get(key) else { return Ok(Plan::default()) };
+        if awaits_garbage_collector(definition, snapshot, now)? {
+            return Ok(Plan { commands: Vec::new(), again_after: Some(DEPENDENTS_POLL) });
+        }
         let commands = if definition.is_terminating() {
             empty(definition, snapshot, now)?
         } else {
@@ -148,6 +157,20 @@ fn report(definition: &Object, seen: &Summary, says: &Judgement, now: Timestamp)
         write::set(&mut status, "acceptedNames", accepted);
     }
     Some(write::status_fields(definition, status))
+}
+
+/// Whether a deleted definition has no objects left, but their dependents remain. The garbage collector never deletes
+/// the dependents of a kind that is not served.
+fn awaits_garbage_collector(definition: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<bool, DecodeError> {
+    let Some(deleted) = &definition.meta.deletion_timestamp else { return Ok(false) };
+    let is_empty =
+        custom_storage(&definition.key.name).is_some_and(|name| snapshot.stored_under(name).next().is_none());
+    if !is_empty || now.since(deleted.0.into()) >= DEPENDENTS_TIMEOUT {
+        return Ok(false);
+    }
+    let summary = summary_of(definition, snapshot)?;
+    let kind = at(&summary.spec.names, "/kind").as_str().unwrap_or_default();
+    Ok(garbage::has_uncollected_dependents(group_of(&definition.key.name), kind, snapshot))
 }
 
 /// Deletes what is left of a definition's objects; where nothing is, lets the definition go.

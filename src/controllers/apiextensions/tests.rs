@@ -99,6 +99,46 @@ fn a_deleted_definition_goes_after_its_objects() {
     assert_eq!(cluster.value(&key), Value::Null);
 }
 
+/// A deleted definition whose only object is gone, while the garbage collector has not yet seen the object's dependent.
+fn definition_with_uncollected_dependent() -> (TestCluster, ObjectKey) {
+    let mut cluster = TestCluster::new();
+    let key = cluster.put(definition("widgets", "Widget"));
+    cluster.settle(&[&Definitions]);
+    let metadata = json!({ "name": "one", "namespace": "default", "uid": "owner" });
+    cluster.put(json!({ "apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata }));
+    for (name, group) in [("owned", "example.com"), ("other", "example.org")] {
+        let owner = json!({ "apiVersion": format!("{group}/v1"), "kind": "Widget", "name": "one", "uid": "owner" });
+        let metadata = json!({ "name": name, "namespace": "default", "ownerReferences": [owner] });
+        cluster.put(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata }));
+    }
+    cluster.delete(&key, None, None);
+    cluster.settle(&[&Definitions]);
+    assert_eq!(cluster.names(WIDGETS), [""; 0]);
+    assert_ne!(cluster.value(&key), Value::Null);
+    (cluster, key)
+}
+
+#[test]
+fn deleted_definition_waits_for_a_late_garbage_collector() {
+    let (mut cluster, key) = definition_with_uncollected_dependent();
+    // The collector did not run when the owner was deleted, so a write makes it look at the dependent.
+    cluster.edit(&ObjectKey::new(id::CONFIG_MAPS, "default", "owned"), |_| {});
+    cluster.settle(&[&garbage::GarbageCollector]);
+    assert_eq!(cluster.names(id::CONFIG_MAPS), ["other"]);
+    cluster.now = cluster.now + DEPENDENTS_POLL;
+    cluster.settle(&[&Definitions]);
+    assert_eq!(cluster.value(&key), Value::Null);
+}
+
+#[test]
+fn dependent_that_is_never_collected_does_not_hold_a_definition_forever() {
+    let (mut cluster, key) = definition_with_uncollected_dependent();
+    cluster.now = cluster.now + DEPENDENTS_TIMEOUT;
+    cluster.settle(&[&Definitions]);
+    assert_eq!(cluster.value(&key), Value::Null);
+    assert_eq!(cluster.names(id::CONFIG_MAPS), ["other", "owned"]);
+}
+
 #[test]
 fn a_definition_named_like_a_built_in_resource_is_deleted_alone() {
     let mut cluster = TestCluster::new();

@@ -92,6 +92,12 @@ impl Controller for GarbageCollector {
     }
 }
 
+/// Whether the collector has yet to act on an object whose owner of this group and kind is gone.
+pub fn has_uncollected_dependents(group: &str, kind: &str, snapshot: &Snapshot) -> bool {
+    let mut judged = snapshot.all().filter(|object| !object.is_terminating() && !object.key.is(id::EVENTS));
+    judged.any(|object| reference::has_absent_owner(object, group, kind, snapshot))
+}
+
 fn has_finalizer(object: &Object, name: &str) -> bool {
     object.meta.finalizers.iter().flatten().any(|finalizer| finalizer == name)
 }

@@ -28,6 +28,13 @@ pub fn owners(object: &Object, snapshot: &Snapshot) -> Vec<Owner> {
     references(object).map(|reference| follow(object, reference, snapshot)).collect()
 }
 
+/// Whether `object` names an owner of this group and kind that does not exist.
+pub fn has_absent_owner(object: &Object, group: &str, kind: &str, snapshot: &Snapshot) -> bool {
+    references(object)
+        .filter(|one| one.kind == kind && one.api_version.split_once('/').is_some_and(|(named, _)| named == group))
+        .any(|one| follow(object, one, snapshot) == Owner::Absent)
+}
+
 fn references(object: &Object) -> impl Iterator<Item = &OwnerReference> {
     object.meta.owner_references.iter().flatten()
 }
