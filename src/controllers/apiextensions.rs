@@ -21,9 +21,9 @@ use shoal_plan::rights::controllers::CRD_CONTROLLER;
 use shoal_plan::write::Condition;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 
-/// How long after its deletion a definition waits for the garbage collector. A webhook may refuse a dependent's deletion.
+/// How long an emptied definition waits for the garbage collector. A webhook may refuse a dependent's deletion.
 const DEPENDENTS_TIMEOUT: Duration = Duration::from_secs(60);
-const DEPENDENTS_POLL: Duration = Duration::from_millis(250);
+const DEPENDENTS_POLL: Duration = Duration::from_secs(1);
 
 /// Establishes definitions, and empties those that are deleted.
 #[derive(Debug, Default)]
@@ -67,8 +67,8 @@ impl Controller for Definitions {
         _rng: &mut dyn RngCore,
     ) -> Result<Plan, DecodeError> {
         let Some(definition) = snapshot.get(key) else { return Ok(Plan::default()) };
-        if awaits_garbage_collector(definition, snapshot, now)? {
-            return Ok(Plan { commands: Vec::new(), again_after: Some(DEPENDENTS_POLL) });
+        if let Some(plan) = wait_for_dependents(definition, snapshot, now) {
+            return Ok(plan);
         }
         let commands = if definition.is_terminating() {
             empty(definition, snapshot, now)?
@@ -159,18 +159,25 @@ fn report(definition: &Object, seen: &Summary, says: &Judgement, now: Timestamp)
     Some(write::status_fields(definition, status))
 }
 
-/// Whether a deleted definition has no objects left, but their dependents remain. The garbage collector never deletes
-/// the dependents of a kind that is not served.
-fn awaits_garbage_collector(definition: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<bool, DecodeError> {
-    let Some(deleted) = &definition.meta.deletion_timestamp else { return Ok(false) };
-    let is_empty =
-        custom_storage(&definition.key.name).is_some_and(|name| snapshot.stored_under(name).next().is_none());
-    if !is_empty || now.since(deleted.0.into()) >= DEPENDENTS_TIMEOUT {
-        return Ok(false);
+/// Holds a deleted definition whose objects are gone, but not their dependents. The garbage collector never deletes the
+/// dependents of a kind that is not served.
+fn wait_for_dependents(definition: &Object, snapshot: &Snapshot, now: Timestamp) -> Option<Plan> {
+    if !definition.is_terminating() || snapshot.stored_under(custom_storage(&definition.key.name)?).next().is_some() {
+        return None;
     }
-    let summary = summary_of(definition, snapshot)?;
-    let kind = at(&summary.spec.names, "/kind").as_str().unwrap_or_default();
-    Ok(garbage::has_uncollected_dependents(group_of(&definition.key.name), kind, snapshot))
+    let summary = summary_of(definition, snapshot).ok()?;
+    let kind = at(&summary.spec.names, "/kind").as_str()?;
+    // The time of this condition is the start of the wait.
+    let emptied = ("Terminating", false, "InstanceDeletionCompleted", "removed all instances".into());
+    let condition = write::condition(&emptied, list(&summary.status, "/conditions"), now);
+    let waited = now.since(Timestamp::parse(at(&condition, "/lastTransitionTime").as_str()?)?);
+    if waited >= DEPENDENTS_TIMEOUT
+        || !garbage::has_uncollected_dependents(group_of(&definition.key.name), kind, snapshot)
+    {
+        return None;
+    }
+    let status = report(definition, &summary, &Judgement { accepted: None, conditions: vec![emptied] }, now);
+    Some(Plan { commands: status.into_iter().collect(), again_after: Some(DEPENDENTS_POLL) })
 }
 
 /// Deletes what is left of a definition's objects; where nothing is, lets the definition go.

@@ -99,13 +99,13 @@ fn a_deleted_definition_goes_after_its_objects() {
     assert_eq!(cluster.value(&key), Value::Null);
 }
 
-/// A deleted definition whose only object is gone, while the garbage collector has not yet seen the object's dependent.
+/// A deleted definition whose only object took long to go. The garbage collector has not yet seen its dependent.
 fn definition_with_uncollected_dependent() -> (TestCluster, ObjectKey) {
     let mut cluster = TestCluster::new();
     let key = cluster.put(definition("widgets", "Widget"));
     cluster.settle(&[&Definitions]);
-    let metadata = json!({ "name": "one", "namespace": "default", "uid": "owner" });
-    cluster.put(json!({ "apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata }));
+    let metadata = json!({ "name": "one", "namespace": "default", "uid": "owner", "finalizers": ["example.com/slow"] });
+    let widget = cluster.put(json!({ "apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata }));
     for (name, group) in [("owned", "example.com"), ("other", "example.org")] {
         let owner = json!({ "apiVersion": format!("{group}/v1"), "kind": "Widget", "name": "one", "uid": "owner" });
         let metadata = json!({ "name": name, "namespace": "default", "ownerReferences": [owner] });
@@ -113,8 +113,10 @@ fn definition_with_uncollected_dependent() -> (TestCluster, ObjectKey) {
     }
     cluster.delete(&key, None, None);
     cluster.settle(&[&Definitions]);
-    assert_eq!(cluster.names(WIDGETS), [""; 0]);
-    assert_ne!(cluster.value(&key), Value::Null);
+    cluster.now = cluster.now + 2 * DEPENDENTS_TIMEOUT;
+    cluster.remove(&widget);
+    cluster.settle(&[&Definitions]);
+    assert!(said(&cluster, &key).contains(&"Terminating False InstanceDeletionCompleted".to_owned()));
     (cluster, key)
 }
 
