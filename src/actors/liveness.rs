@@ -27,7 +27,7 @@ use shoal_model::{CollectTree as _, NodeId, ObjectKey};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::liveness::doubts::{Doubts, GossipReport};
-use shoal_plan::cluster::liveness::quorum_outage::QuorumOutage;
+use shoal_plan::cluster::liveness::quorum_outage::{QuorumOutage, RECOVERY_WAIT, RecoveryCause};
 use shoal_registry::Registry;
 use shoal_store::Store;
 use shoal_view::ObjectCache;
@@ -107,7 +107,7 @@ impl Liveness {
             told: (**self.cache.snapshot().doubted_nodes()).clone(),
             suspected: None,
             probes: Probes::new(began),
-            outage: QuorumOutage::default(),
+            outage: self.outage_at_start(),
             leadership: None,
             // Where this child was started anew, the declaration of one may still be under way.
             marked_dead: self.store.contacts().marked_dead(),
@@ -216,8 +216,21 @@ impl Liveness {
 impl Memory {
     fn record(&mut self, report: ProbeReport) {
         if let Some(quorum_at) = self.probes.record(report) {
-            self.outage.record_leading(quorum_at.duration_since(self.began));
+            self.record_leading(quorum_at);
         }
+    }
+
+    /// Records that this replica was the leader of a quorum at `at`, and logs the start of a wait.
+    fn record_leading(&mut self, at: Instant) {
+        let cause = match self.outage.record_leading(at.duration_since(self.began)) {
+            Some(RecoveryCause::ClusterRestart) => "the cluster has restarted",
+            Some(RecoveryCause::QuorumLoss) => "the quorum was interrupted",
+            None => return,
+        };
+        tracing::info!(
+            "{cause}; no node is declared dead for {} s, so that all can reconnect",
+            RECOVERY_WAIT.as_secs()
+        );
     }
 }
 

@@ -126,6 +126,21 @@ fn a_killed_node_is_avoided_then_declared_then_replaced_and_comes_back() {
 }
 
 #[test]
+fn the_leader_delays_declarations_after_a_restart_of_the_cluster_but_not_in_a_new_one() {
+    const DELAY: &str = "the cluster has restarted; no node is declared dead for 15 s";
+    let segment = Segment::new();
+    let mut a = Machine::found(&segment, "a", "hollow");
+    let mut b = Machine::joined(&segment, "b", "hollow", &a, &a.token(&[]));
+    b.kill_9();
+    wait_until("b is declared dead", PATIENCE, || a.sees_ready("b", false));
+    assert!(!a.whole_log().contains(DELAY), "{}", a.log());
+
+    a.kill_9();
+    a.up(&[]);
+    wait_until("the leader logs the delay", PATIENCE, || same(a.whole_log().contains(DELAY), true));
+}
+
+#[test]
 fn a_node_keeps_its_pods_and_their_traffic_until_its_edge_process_is_gone_too() {
     let segment = Segment::new();
     let Three { a, b: _b, mut c } = three_with(&segment, "embedded", "");

@@ -13,8 +13,9 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::member::{Life, View};
-use shoal_model::NodeId;
+use shoal_model::{NodeId, Scope};
 use shoal_plan::cluster::fencing;
+use shoal_plan::cluster::liveness::quorum_outage::QuorumOutage;
 use shoal_plan::cluster::liveness::{self, Declaration, GossipState};
 use shoal_store::Fence;
 
@@ -34,6 +35,17 @@ pub(super) struct Leadership {
 }
 
 impl Liveness {
+    /// The only node of a cluster has no other to wait for. This reads the store, because another node can join
+    /// before the first step that finds the cache filled.
+    pub(super) fn outage_at_start(&self) -> QuorumOutage {
+        let mut outage = QuorumOutage::default();
+        let nodes = self.store.count(&Scope::resource(id::NODES, None));
+        if self.store.is_sole_voter() && nodes.is_some_and(|count| count <= 1) {
+            outage.record_stable(Duration::ZERO);
+        }
+        outage
+    }
+
     /// Tracks the term that this node leads. Decisions of an earlier term are void.
     pub(super) fn observe_leadership(&self, memory: &mut Memory) {
         let term = self.store.leading_term();
@@ -53,7 +65,7 @@ impl Liveness {
         let has_quorum = self.store.is_sole_voter() || (memory.probes.is_idle() && self.store.lost().is_none());
         match term {
             Some(_) if self.cache.snapshot().nodes().count() <= 1 => memory.outage.record_stable(now),
-            Some(_) if has_quorum => memory.outage.record_leading(now),
+            Some(_) if has_quorum => memory.record_leading(Instant::now()),
             _ => {}
         }
     }
@@ -92,7 +104,7 @@ impl Liveness {
         if chosen.is_empty() || !self.confirm_quorum(term).await {
             return Ok(());
         }
-        memory.outage.record_leading(memory.began.elapsed());
+        memory.record_leading(Instant::now());
         for (node, declaration) in chosen {
             if self.may_declare(&node.key.name, memory) {
                 self.declare(node, declaration, term, memory).await?;

@@ -10,6 +10,15 @@ pub const OUTAGE_THRESHOLD: Duration = Duration::from_secs(3);
 /// How long the leader declares no node after an outage.
 pub const RECOVERY_WAIT: Duration = Duration::from_secs(15);
 
+/// Why the leader waits for [`RECOVERY_WAIT`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecoveryCause {
+    /// This is the first quorum since the process started.
+    ClusterRestart,
+    /// There was no quorum for more than [`OUTAGE_THRESHOLD`].
+    QuorumLoss,
+}
+
 /// One replica's record of its contact with a quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QuorumOutage {
@@ -27,12 +36,17 @@ impl QuorumOutage {
         }
     }
 
-    /// Records that this replica was the leader of a quorum at `at`.
-    pub fn record_leading(&mut self, at: Duration) {
-        if self.last_contact.is_none_or(|last| at.saturating_sub(last) > OUTAGE_THRESHOLD) {
+    /// Records that this replica was the leader of a quorum at `at`. Returns the cause if a wait begins.
+    pub fn record_leading(&mut self, at: Duration) -> Option<RecoveryCause> {
+        let cause = match self.last_contact {
+            None => Some(RecoveryCause::ClusterRestart),
+            Some(last) => (at.saturating_sub(last) > OUTAGE_THRESHOLD).then_some(RecoveryCause::QuorumLoss),
+        };
+        if cause.is_some() {
             self.wait_until = at + RECOVERY_WAIT;
         }
         self.last_contact = self.last_contact.max(Some(at));
+        cause
     }
 
     /// Whether the wait after the last outage is over.
@@ -50,7 +64,11 @@ mod tests {
         let mut outage = QuorumOutage::default();
         for &(second, is_leader) in contacts {
             let at = Duration::from_secs(second);
-            if is_leader { outage.record_leading(at) } else { outage.record_stable(at) }
+            if is_leader {
+                outage.record_leading(at);
+            } else {
+                outage.record_stable(at);
+            }
         }
         let last = contacts.iter().map(|contact| contact.0).max().unwrap();
         (last..last + 60).find(|second| outage.allows_declarations(Duration::from_secs(*second))).unwrap()
@@ -64,5 +82,13 @@ mod tests {
         assert_eq!(first_declaration(&[(1, true)]), 16, "elected after a cold start");
         assert_eq!(first_declaration(&[(10, false), (60, false), (61, true)]), 61, "only this replica was cut off");
         assert_eq!(first_declaration(&[(10, false), (14, true), (10, false)]), 29, "an old heartbeat is no contact");
+        assert_eq!(first_declaration(&[(0, false), (1, true)]), 1, "the only node at the start, then joined by others");
+    }
+
+    #[test]
+    fn each_wait_is_reported_once_with_its_cause() {
+        let mut outage = QuorumOutage::default();
+        let causes = [1, 2, 6, 7].map(|second| outage.record_leading(Duration::from_secs(second)));
+        assert_eq!(causes, [Some(RecoveryCause::ClusterRestart), None, Some(RecoveryCause::QuorumLoss), None]);
     }
 }
