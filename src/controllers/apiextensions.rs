@@ -159,6 +159,16 @@ fn report(definition: &Object, seen: &Summary, says: &Judgement, now: Timestamp)
     Some(write::status_fields(definition, status))
 }
 
+/// The condition of a deleted definition whose objects are gone.
+fn emptied() -> Condition {
+    ("Terminating", false, "InstanceDeletionCompleted", "removed all instances".into())
+}
+
+/// Writes the condition [`emptied`], unless the definition has it.
+fn report_emptied(definition: &Object, summary: &Summary, now: Timestamp) -> Option<Command> {
+    report(definition, summary, &Judgement { accepted: None, conditions: vec![emptied()] }, now)
+}
+
 /// Holds a deleted definition whose objects are gone, but not their dependents. The garbage collector never deletes the
 /// dependents of a kind that is not served.
 fn wait_for_dependents(definition: &Object, snapshot: &Snapshot, now: Timestamp) -> Option<Plan> {
@@ -168,15 +178,14 @@ fn wait_for_dependents(definition: &Object, snapshot: &Snapshot, now: Timestamp)
     let summary = summary_of(definition, snapshot).ok()?;
     let kind = at(&summary.spec.names, "/kind").as_str()?;
     // The time of this condition is the start of the wait.
-    let emptied = ("Terminating", false, "InstanceDeletionCompleted", "removed all instances".into());
-    let condition = write::condition(&emptied, list(&summary.status, "/conditions"), now);
+    let condition = write::condition(&emptied(), list(&summary.status, "/conditions"), now);
     let waited = now.since(Timestamp::parse(at(&condition, "/lastTransitionTime").as_str()?)?);
     if waited >= DEPENDENTS_TIMEOUT
         || !garbage::has_uncollected_dependents(group_of(&definition.key.name), kind, snapshot)
     {
         return None;
     }
-    let status = report(definition, &summary, &Judgement { accepted: None, conditions: vec![emptied] }, now);
+    let status = report_emptied(definition, &summary, now);
     Some(Plan { commands: status.into_iter().collect(), again_after: Some(DEPENDENTS_POLL) })
 }
 
@@ -188,6 +197,13 @@ fn empty(definition: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<Vec
     let storage = custom_storage(&definition.key.name);
     let objects: Vec<_> = storage.into_iter().flat_map(|name| snapshot.stored_under(name)).collect();
     if objects.is_empty() {
+        // The controller of another finalizer may wait for the condition.
+        if definition.meta.finalizers.iter().flatten().any(|name| name != CLEANUP)
+            && let Ok(summary) = summary_of(definition, snapshot)
+            && let Some(status) = report_emptied(definition, &summary, now)
+        {
+            return Ok(vec![status]);
+        }
         let mut body = definition.value()?;
         if let Some(finalizers) = body.pointer_mut("/metadata/finalizers").and_then(Value::as_array_mut) {
             finalizers.retain(|one| one.as_str() != Some(CLEANUP));

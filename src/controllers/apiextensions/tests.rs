@@ -99,6 +99,22 @@ fn a_deleted_definition_goes_after_its_objects() {
     assert_eq!(cluster.value(&key), Value::Null);
 }
 
+#[test]
+fn definition_with_another_finalizer_reports_that_its_objects_are_gone() {
+    let mut cluster = TestCluster::new();
+    let mut held = definition("widgets", "Widget");
+    held["metadata"]["finalizers"] = json!(["example.com/operator"]);
+    let key = cluster.put(held);
+    cluster.settle(&[&Definitions]);
+    let metadata = json!({ "name": "one", "namespace": "default" });
+    cluster.put(json!({ "apiVersion": "example.com/v1", "kind": "Widget", "metadata": metadata }));
+    cluster.delete(&key, None, None);
+    cluster.settle(&[&Definitions]);
+    assert_eq!(cluster.names(WIDGETS), [""; 0]);
+    assert!(said(&cluster, &key).contains(&"Terminating False InstanceDeletionCompleted".to_owned()));
+    assert_eq!(cluster.value(&key)["metadata"]["finalizers"], json!(["example.com/operator"]));
+}
+
 /// A deleted definition whose only object took long to go. The garbage collector has not yet seen its dependent.
 fn definition_with_uncollected_dependent() -> (TestCluster, ObjectKey) {
     let mut cluster = TestCluster::new();
