@@ -223,12 +223,12 @@ impl Memory {
     /// Records that this replica was the leader of a quorum at `at`, and logs the start of a wait.
     fn record_leading(&mut self, at: Instant) {
         let cause = match self.outage.record_leading(at.duration_since(self.began)) {
-            Some(RecoveryCause::ClusterRestart) => "the cluster has restarted",
-            Some(RecoveryCause::QuorumLoss) => "the quorum was interrupted",
+            Some(RecoveryCause::Start) => "first quorum since this node started",
+            Some(RecoveryCause::Gap) => "the quorum was unconfirmed for a while",
             None => return,
         };
         tracing::info!(
-            "{cause}; no node is declared dead for {} s, so that all can reconnect",
+            "{cause}; no node is declared dead for {} s, so that nodes can reconnect",
             RECOVERY_WAIT.as_secs()
         );
     }

@@ -127,9 +127,12 @@ fn a_killed_node_is_avoided_then_declared_then_replaced_and_comes_back() {
 
 #[test]
 fn the_leader_delays_declarations_after_a_restart_of_the_cluster_but_not_in_a_new_one() {
-    const DELAY: &str = "the cluster has restarted; no node is declared dead for 15 s";
+    const DELAY: &str = "first quorum since this node started; no node is declared dead for 15 s";
     let segment = Segment::new();
-    let mut a = Machine::found(&segment, "a", "hollow");
+    // The second node joins as early as it can.
+    let mut a = Machine::new(&segment, "a", "hollow");
+    a.up(&[]);
+    a.wait_ready();
     let mut b = Machine::joined(&segment, "b", "hollow", &a, &a.token(&[]));
     b.kill_9();
     wait_until("b is declared dead", PATIENCE, || a.sees_ready("b", false));

@@ -14,9 +14,9 @@ pub const RECOVERY_WAIT: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecoveryCause {
     /// This is the first quorum since the process started.
-    ClusterRestart,
-    /// There was no quorum for more than [`OUTAGE_THRESHOLD`].
-    QuorumLoss,
+    Start,
+    /// No quorum was confirmed for more than [`OUTAGE_THRESHOLD`].
+    Gap,
 }
 
 /// One replica's record of its contact with a quorum.
@@ -39,8 +39,8 @@ impl QuorumOutage {
     /// Records that this replica was the leader of a quorum at `at`. Returns the cause if a wait begins.
     pub fn record_leading(&mut self, at: Duration) -> Option<RecoveryCause> {
         let cause = match self.last_contact {
-            None => Some(RecoveryCause::ClusterRestart),
-            Some(last) => (at.saturating_sub(last) > OUTAGE_THRESHOLD).then_some(RecoveryCause::QuorumLoss),
+            None => Some(RecoveryCause::Start),
+            Some(last) => (at.saturating_sub(last) > OUTAGE_THRESHOLD).then_some(RecoveryCause::Gap),
         };
         if cause.is_some() {
             self.wait_until = at + RECOVERY_WAIT;
@@ -89,6 +89,6 @@ mod tests {
     fn each_wait_is_reported_once_with_its_cause() {
         let mut outage = QuorumOutage::default();
         let causes = [1, 2, 6, 7].map(|second| outage.record_leading(Duration::from_secs(second)));
-        assert_eq!(causes, [Some(RecoveryCause::ClusterRestart), None, Some(RecoveryCause::QuorumLoss), None]);
+        assert_eq!(causes, [Some(RecoveryCause::Start), None, Some(RecoveryCause::Gap), None]);
     }
 }
