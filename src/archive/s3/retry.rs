@@ -137,7 +137,13 @@ pub(super) fn transport_error(error: reqwest::Error) -> io::Error {
     while let Some(source) = cause.source() {
         cause = source;
     }
-    io::Error::other(cause.to_string())
+    let message = cause.to_string();
+    let advice = if message.contains("UnknownIssuer") {
+        "; give the server's CA with --s3-ca-file, or in the key ca.crt of the repository's Secret"
+    } else {
+        ""
+    };
+    io::Error::other(message + advice)
 }
 
 /// Between half of `delay` and all of it, so that throttled requests do not return together.

@@ -143,7 +143,8 @@ fn s3_needs_the_right_keys_bucket_and_ca() {
     let ca = fs::read_to_string(std::env::var("SHOAL_TEST_S3_CA").unwrap()).unwrap();
     let secure = format!("https://{HTTPS}/backups");
     assert_eq!(failure(&secure, SECRET_KEY, Some(ca)).kind(), io::ErrorKind::NotFound);
-    assert!(failure(&secure, SECRET_KEY, None).to_string().contains("UnknownIssuer"));
+    let untrusted = failure(&secure, SECRET_KEY, None).to_string();
+    assert!(untrusted.contains("UnknownIssuer") && untrusted.contains("--s3-ca-file"), "{untrusted}");
     assert!(failure(&format!("http://{HTTP}/backups"), "wrong", None).to_string().contains("SignatureDoesNotMatch"));
     assert!(failure(&format!("http://{HTTP}/nowhere"), SECRET_KEY, None).to_string().contains("NoSuchBucket"));
 }
