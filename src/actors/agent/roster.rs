@@ -61,7 +61,7 @@ pub struct Roster {
     swept: bool,
     /// Whether the local store has passed a read barrier since this agent started.
     is_confirmed: bool,
-    /// A restore has postponed the removal of these pod uids. It may bring the pods back.
+    /// The removal of these pod uids is postponed. A restore, or a store that catches up, may bring the pods back.
     spared: BTreeSet<String>,
     tasks: JoinSet<()>,
     _loops: Loops,
@@ -404,13 +404,24 @@ impl Roster {
             self.spared = here;
             return;
         }
-        if !self.spared.is_disjoint(&here) {
-            // The watch may not have delivered all restored pods yet.
+        if !self.may_remove_orphans() {
+            // Static pods do not depend on the store.
+            self.spared = here.iter().filter(|uid| !is_static_uid(uid)).cloned().collect_tree();
+            here.retain(|uid| is_static_uid(uid));
+        } else if !self.spared.is_disjoint(&here) {
+            // The watch may not have delivered all of the store's pods yet.
             for pod in state_guard::own_pods(&self.own_pods).iter().filter(|pod| !self.over.contains(pod.uid())) {
                 here.remove(pod.uid());
             }
         }
         self.tasks.spawn(orphans::remove(self.parts.orphan_services(), here, self.myself.clone()));
+    }
+
+    /// The state guard alone is not enough: a disk that refused all changes for a while keeps an old store together
+    /// with the mark that matches it.
+    #[fault("sweep-on-stale-state", return true)]
+    fn may_remove_orphans(&self) -> bool {
+        self.is_confirmed
     }
 }
 

@@ -11,10 +11,10 @@ use crate::agent::orphans::Inventory;
 use crate::agent::pod::PodMessage;
 
 impl Roster {
-    /// Notes that the local store has passed a read barrier.
+    /// Notes that the local store has passed a read barrier. Waiting pods may start, and orphans may be removed.
     pub fn confirmed(&mut self) {
         self.is_confirmed = true;
-        self.review_starts();
+        self.sweep();
     }
 
     /// Evaluates all waiting pods again.

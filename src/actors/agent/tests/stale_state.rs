@@ -122,6 +122,37 @@ async fn a_current_store_restarts_pods_without_a_quorum_with_or_without_a_mark()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pod_that_a_failed_disk_did_not_record_runs_until_the_quorum_decides() {
+    for is_wanted in [true, false] {
+        let disk = SimDisk::new(1);
+        let mut bench = Bench::with_pod(&disk).await;
+        let saved = partial_store(0);
+        for _ in 0..bench.api.revision() {
+            saved.put(key("web"), bench.pod("web").unwrap());
+        }
+        disk.lose_power_after(0);
+        bench.api.put(key("next"), pod("next", json!({}), json!({})));
+        bench.pass(1).await;
+        let (before, next) = (bench.machine.containers(), bench.pod("next").unwrap());
+        // The process ends and the disk works again, but the machine has not booted.
+        disk.kill();
+        bench.restart_on(saved, 1, &disk).await;
+        assert!(bench.parts.state_guard.is_current());
+        bench.pass(400).await;
+        assert_eq!((bench.running(), bench.machine.containers()), (2, before.clone()));
+
+        if is_wanted {
+            bench.api.put(key("next"), next);
+        }
+        bench.api.cut_off.store(false, Ordering::SeqCst);
+        bench.pass(2).await;
+        let kept: Vec<_> = before.into_iter().filter(|one| is_wanted || one.id.pod_uid == "uid-web").collect();
+        assert_eq!(bench.machine.containers(), kept);
+        bench.halt().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_agent_does_not_write_its_mark() {
     let disk = SimDisk::new(1);
     let mut bench = Bench::with_pod(&disk).await;

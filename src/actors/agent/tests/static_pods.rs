@@ -52,6 +52,21 @@ fn mirror(bench: &Bench) -> Value {
 const READY: &str = "Running ready=True restarts=0 running";
 
 #[tokio::test(start_paused = true)]
+async fn static_pod_whose_file_was_deleted_during_a_restart_is_removed_without_a_quorum() {
+    let mut bench = Bench::start().await;
+    list(&bench, Some("app:1"), 0);
+    bench.pass(5).await;
+    assert_eq!(bench.running(), 1);
+    bench.halt().await;
+    bench.api.cut_off.store(true, Ordering::SeqCst);
+    bench.parts.static_pods = Arc::default();
+    list(&bench, None, 0);
+    bench.boot().await;
+    bench.pass(10).await;
+    assert_eq!(bench.machine.containers().len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn static_pod_runs_without_the_api_and_gets_its_mirror_later() {
     let mut bench = Bench::start().await;
     bench.halt().await;
