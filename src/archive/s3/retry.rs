@@ -139,7 +139,7 @@ pub(super) fn transport_error(error: reqwest::Error) -> io::Error {
     }
     let message = cause.to_string();
     let advice = if message.contains("UnknownIssuer") {
-        "; give the server's CA with --s3-ca-file, or in the key ca.crt of the repository's Secret"
+        " (pass the server's CA certificate with --s3-ca-file, or add it to the repository's Secret as ca.crt)"
     } else {
         ""
     };
