@@ -26,7 +26,6 @@ use super::own_pods::OwnPods;
 use super::pod::context::PodServices;
 use super::pod::{self, PodSupervisor};
 use super::services::AgentServices;
-use super::state_guard;
 use super::unreadable::Unreadable;
 use loops::Loops;
 use resizes::WaitingResize;
@@ -61,6 +60,8 @@ pub struct Roster {
     swept: bool,
     /// Whether the local store has passed a read barrier since this agent started.
     is_confirmed: bool,
+    /// Whether a pod was running that the first list lacked. Static pods do not count.
+    found_running_orphan: bool,
     /// The removal of these pod uids is postponed. A restore, or a store that catches up, may bring the pods back.
     spared: BTreeSet<String>,
     tasks: JoinSet<()>,
@@ -110,6 +111,7 @@ impl Roster {
             inventory: inventory.ok(),
             swept: false,
             is_confirmed: false,
+            found_running_orphan: false,
             spared: BTreeSet::new(),
             tasks: JoinSet::new(),
             _loops: loops,
@@ -140,6 +142,10 @@ impl Roster {
             self.gone(&uid);
         }
         self.over.retain(|uid| present.contains(uid));
+        if let Some(found) = &self.inventory {
+            let is_orphan = |uid: &str| !present.contains(uid) && !is_static_uid(uid) && !self.unreadable.may_be(uid);
+            self.found_running_orphan = found.sandboxes.iter().any(|uid| is_orphan(uid) && found.is_running(uid));
+        }
         pods.shared_sort_by_key(|pod| shoal_controllers::scheduler::admission::is_new(pod));
         for pod in pods {
             self.seen(pod, 0).await?;
@@ -401,16 +407,17 @@ impl Roster {
         here.retain(|uid| !self.pods.contains_key(uid) && !self.unreadable.may_be(uid));
         here.retain(|uid| !self.parts.static_pods.may_own(uid));
         if self.parts.objects.get(&restore::mark_key()).is_some() || self.parts.state_guard.held_until().is_some() {
-            self.spared = here;
+            self.spared.extend(here);
             return;
         }
         if !self.may_remove_orphans() {
             // Static pods do not depend on the store.
-            self.spared = here.iter().filter(|uid| !is_static_uid(uid)).cloned().collect_tree();
-            here.retain(|uid| is_static_uid(uid));
-        } else if !self.spared.is_disjoint(&here) {
-            // The watch may not have delivered all of the store's pods yet.
-            for pod in state_guard::own_pods(&self.own_pods).iter().filter(|pod| !self.over.contains(pod.uid())) {
+            self.spared.extend(here.extract_if(.., |uid| !is_static_uid(uid)));
+        } else if !here.is_empty() {
+            // The watch may not have delivered all of the store's pods yet. If the store fails, the next sweep retries.
+            let Ok(records) = self.parts.objects.pods_near(&self.parts.node.name) else { return };
+            let stored = records.iter().filter_map(|record| self.own_pods.decode(record));
+            for pod in stored.filter(|pod| !self.over.contains(pod.uid())) {
                 here.remove(pod.uid());
             }
         }

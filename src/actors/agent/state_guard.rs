@@ -266,7 +266,7 @@ async fn matches_node(parts: &OwnPods, host: &OrphanServices) -> bool {
 }
 
 /// The pods of this node in the local store.
-pub(super) fn own_pods(parts: &OwnPods) -> Vec<Arc<Object>> {
+fn own_pods(parts: &OwnPods) -> Vec<Arc<Object>> {
     let records = parts.objects.pods_near(&parts.node.name);
     records.iter().flatten().filter_map(|record| parts.decode(record)).collect()
 }

@@ -41,9 +41,21 @@ pub fn must_not_run_twice(pod: &Object, get: &dyn Fn(&ObjectKey) -> Option<Objec
 /// What the start of `pod` waits for. `get` reads the local store, which `is_confirmed` after a read barrier. `pod`
 /// comes from a watch, and may be older than the store.
 pub fn start_wait(pod: &Object, is_confirmed: bool, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> Option<StartWait> {
-    if !must_not_run_twice(pod, get) {
-        return None;
-    }
+    must_not_run_twice(pod, get).then(|| confirmation_wait(pod, is_confirmed, get)).flatten()
+}
+
+/// Whether `pod` has a PersistentVolumeClaim, whose data another pod on the node may be using.
+pub fn has_claim(pod: &Object) -> bool {
+    let is_claim = |volume: &Volume| volume.persistent_volume_claim.is_some();
+    pod.view::<Pod>().is_ok_and(|pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().any(is_claim))
+}
+
+/// [`start_wait`] for a pod that is known to need a confirmation.
+pub fn confirmation_wait(
+    pod: &Object,
+    is_confirmed: bool,
+    get: &dyn Fn(&ObjectKey) -> Option<Object>,
+) -> Option<StartWait> {
     let is_wanted = |stored: Object| {
         (stored.uid(), stored.pod_node(), stored.meta.generation) == (pod.uid(), pod.pod_node(), pod.meta.generation)
             && !stored.is_terminating()

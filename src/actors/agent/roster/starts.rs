@@ -2,6 +2,7 @@
 
 use shoal_fault::fault;
 use shoal_kube::object::Object;
+use shoal_model::ObjectKey;
 use shoal_plan::pod::start_permission::{self, StartWait};
 use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_view::Stored as _;
@@ -54,6 +55,11 @@ impl Roster {
         if self.parts.state_guard.held_until().is_some() {
             return Some(StartWait::Restore);
         }
-        start_permission::start_wait(pod, is_confirmed, &|key| Some(self.parts.objects.get(key)?.object()))
+        let get = |key: &ObjectKey| Some(self.parts.objects.get(key)?.object());
+        // The orphan may be the replacement of this pod. A barrier of an earlier process says nothing about that.
+        if self.found_running_orphan && start_permission::has_claim(pod) {
+            return start_permission::confirmation_wait(pod, self.is_confirmed, &get);
+        }
+        start_permission::start_wait(pod, is_confirmed, &get)
     }
 }

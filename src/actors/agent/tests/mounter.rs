@@ -59,6 +59,31 @@ impl Bench {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pod_with_a_claim_does_not_start_beside_a_running_orphan_without_a_quorum() {
+    let mut bench = Bench::with_claim(PROVISIONER, "ReadWriteOnce").await;
+    bench.add_user("new").await;
+    let (before, new) = (bench.machine.containers(), bench.pod("new").unwrap());
+    assert_eq!(bench.running(), 1);
+    // An outdated store has the predecessor of the running pod.
+    bench.halt().await;
+    bench.api.cut_off.store(true, Ordering::SeqCst);
+    bench.api.forget(&key("new"));
+    bench.add_user("old").await;
+    bench.api.put(key("stateless"), pod("stateless", json!({}), json!({})));
+    bench.boot().await;
+    bench.pass(60).await;
+    assert_eq!(bench.running(), 2);
+    assert!(bench.line("old").ends_with("AwaitingConfirmation"), "{}", bench.line("old"));
+
+    bench.api.forget(&key("old"));
+    bench.api.forget(&key("stateless"));
+    bench.api.put(key("new"), new);
+    bench.api.cut_off.store(false, Ordering::SeqCst);
+    bench.pass(60).await;
+    assert_eq!(bench.machine.containers(), before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_attachable_volume_is_in_use_from_before_it_is_staged_until_it_is_unstaged() {
     let mut bench = Bench::with_claim(ATTACHABLE, "ReadWriteMany").await;
     bench.api.cut_off.store(true, Ordering::SeqCst);
