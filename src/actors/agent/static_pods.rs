@@ -85,6 +85,12 @@ impl StaticPods {
         is_static_uid(uid) && (!state.is_complete || state.objects.contains_key(uid))
     }
 
+    /// Notes that every file has been read, for tests that have no directory.
+    #[cfg(test)]
+    pub(super) fn set_complete(&self) {
+        self.state.lock().is_complete = true;
+    }
+
     /// Whether a static pod has this namespace and name.
     pub(super) fn has_key(&self, key: &ObjectKey) -> bool {
         self.state.lock().objects.values().any(|(_, object)| object.key == *key)

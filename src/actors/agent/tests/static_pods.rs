@@ -61,6 +61,7 @@ async fn static_pod_whose_file_was_deleted_during_a_restart_is_removed_without_a
     bench.api.cut_off.store(true, Ordering::SeqCst);
     bench.parts.static_pods = Arc::default();
     list(&bench, None, 0);
+    bench.parts.static_pods.set_complete();
     bench.boot().await;
     bench.pass(10).await;
     assert_eq!(bench.machine.containers().len(), 0);
