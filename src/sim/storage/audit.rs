@@ -1,6 +1,6 @@
 //! Invariants of claims and volumes. They share no code with controllers or nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -25,6 +25,8 @@ pub struct StorageAudit {
     machines: MachineVolumes,
     /// Of every claim that was ever `Bound`, by the volume's name.
     bindings: BTreeMap<String, Binding>,
+    /// The local volumes that a node was asked to create, and for which no claim has been bound on that node.
+    never_bound: BTreeSet<(String, Slot)>,
 }
 
 #[derive(Debug)]
@@ -72,8 +74,10 @@ impl StorageAudit {
         let attachments = attachments.filter(|one| !is_written(text(one, "/spec/source/persistentVolumeName")));
         let left = pods.chain(objects.of(CLAIMS).filter(is_scratch)).chain(volumes).chain(attachments);
         let mut all: Vec<String> = left.map(describe).collect();
-        let data =
-            machines.data.iter().filter(|(name, _)| self.bindings.contains_key(name) && objects.volume(name).is_none());
+        // A node that is declared dead before it reports a new volume keeps the empty directory. The claim then gets a
+        // volume of the same name on another node.
+        let data = machines.data.difference(&self.never_bound);
+        let data = data.filter(|(name, _)| self.bindings.contains_key(name) && objects.volume(name).is_none());
         all.extend(data.map(|(name, slot)| format!("n{slot} still has the data of {name}")));
         if machines.writers.len() != LASTING.len() || machines.staged.len() != LASTING.len() {
             all.push(format!("{:?} run, {:?} are staged", machines.writers, machines.staged));
@@ -82,6 +86,9 @@ impl StorageAudit {
     }
 
     fn note_bindings(&mut self) -> Result<(), String> {
+        let volumes = self.objects.of(id::PERSISTENT_VOLUMES);
+        let assigned = volumes.filter_map(|volume| Some((text(volume, "/metadata/name").to_owned(), home(volume)?)));
+        self.never_bound.extend(assigned.filter(|(name, _)| !self.bindings.contains_key(name)));
         for claim in self.objects.of(CLAIMS).filter(|claim| text(claim, "/status/phase") == "Bound") {
             let [name, uid, volume] =
                 ["/metadata/name", "/metadata/uid", "/spec/volumeName"].map(|field| text(claim, field));
@@ -92,13 +99,14 @@ impl StorageAudit {
                 claim: name.to_owned(),
                 claim_uid: uid.to_owned(),
                 is_for_one_pod: text(claim, "/spec/accessModes/0") == ONE_POD,
-                home: text(object, "/spec/csi/volumeAttributes/node")
-                    .strip_prefix('n')
-                    .and_then(|slot| slot.parse().ok()),
+                home: home(object),
                 is_retained: false,
                 last_writer: None,
             });
             binding.is_retained |= has_retain(object);
+            if let Some(slot) = binding.home {
+                self.never_bound.remove(&(volume.to_owned(), slot));
+            }
         }
         Ok(())
     }
@@ -158,6 +166,11 @@ impl StorageAudit {
             }
         }
     }
+}
+
+/// The machine of a local volume.
+fn home(volume: &Value) -> Option<Slot> {
+    text(volume, "/spec/csi/volumeAttributes/node").strip_prefix('n')?.parse().ok()
 }
 
 fn has_retain(volume: &Value) -> bool {
