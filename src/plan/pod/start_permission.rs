@@ -44,10 +44,10 @@ pub fn start_wait(pod: &Object, is_confirmed: bool, get: &dyn Fn(&ObjectKey) -> 
     must_not_run_twice(pod, get).then(|| confirmation_wait(pod, is_confirmed, get)).flatten()
 }
 
-/// Whether `pod` has a PersistentVolumeClaim, whose data another pod on the node may be using.
-pub fn has_claim(pod: &Object) -> bool {
-    let is_claim = |volume: &Volume| volume.persistent_volume_claim.is_some();
-    pod.view::<Pod>().is_ok_and(|pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().any(is_claim))
+/// Whether `pod` has a PersistentVolumeClaim or a `hostPath` volume, whose data another pod on the node may be using.
+pub fn may_share_data(pod: &Object) -> bool {
+    let is_shared = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.host_path.is_some();
+    pod.view::<Pod>().is_ok_and(|pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().any(is_shared))
 }
 
 /// [`start_wait`] for a pod that is known to need a confirmation.

@@ -59,7 +59,7 @@ impl Bench {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_with_a_claim_does_not_start_beside_a_running_orphan_without_a_quorum() {
+async fn a_pod_with_a_claim_or_host_path_does_not_start_beside_a_running_orphan_without_a_quorum() {
     let mut bench = Bench::with_claim(PROVISIONER, "ReadWriteOnce").await;
     bench.add_user("new").await;
     let (before, new) = (bench.machine.containers(), bench.pod("new").unwrap());
@@ -69,13 +69,18 @@ async fn a_pod_with_a_claim_does_not_start_beside_a_running_orphan_without_a_quo
     bench.api.cut_off.store(true, Ordering::SeqCst);
     bench.api.forget(&key("new"));
     bench.add_user("old").await;
+    let host_path = json!({ "volumes": [{ "name": "data", "hostPath": { "path": "/srv" } }] });
+    bench.api.put(key("host"), pod("host", json!({}), host_path));
     bench.api.put(key("stateless"), pod("stateless", json!({}), json!({})));
     bench.boot().await;
     bench.pass(60).await;
     assert_eq!(bench.running(), 2);
-    assert!(bench.line("old").ends_with("AwaitingConfirmation"), "{}", bench.line("old"));
+    for name in ["old", "host"] {
+        assert!(bench.line(name).ends_with("AwaitingConfirmation"), "{}", bench.line(name));
+    }
 
     bench.api.forget(&key("old"));
+    bench.api.forget(&key("host"));
     bench.api.forget(&key("stateless"));
     bench.api.put(key("new"), new);
     bench.api.cut_off.store(false, Ordering::SeqCst);
