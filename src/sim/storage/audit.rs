@@ -25,8 +25,8 @@ pub struct StorageAudit {
     machines: MachineVolumes,
     /// Of every claim that was ever `Bound`, by the volume's name.
     bindings: BTreeMap<String, Binding>,
-    /// The local volumes that a node was asked to create, and for which no claim has been bound on that node.
-    never_bound: BTreeSet<(String, Slot)>,
+    /// The local volumes that a node was asked to create and has not reported.
+    unreported: BTreeSet<(String, Slot)>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl StorageAudit {
         let mut all: Vec<String> = left.map(describe).collect();
         // A node that is declared dead before it reports a new volume keeps the empty directory. The claim then gets a
         // volume of the same name on another node.
-        let data = machines.data.difference(&self.never_bound);
+        let data = machines.data.difference(&self.unreported);
         let data = data.filter(|(name, _)| self.bindings.contains_key(name) && objects.volume(name).is_none());
         all.extend(data.map(|(name, slot)| format!("n{slot} still has the data of {name}")));
         if machines.writers.len() != LASTING.len() || machines.staged.len() != LASTING.len() {
@@ -86,9 +86,15 @@ impl StorageAudit {
     }
 
     fn note_bindings(&mut self) -> Result<(), String> {
-        let volumes = self.objects.of(id::PERSISTENT_VOLUMES);
-        let assigned = volumes.filter_map(|volume| Some((text(volume, "/metadata/name").to_owned(), home(volume)?)));
-        self.never_bound.extend(assigned.filter(|(name, _)| !self.bindings.contains_key(name)));
+        for volume in self.objects.of(id::PERSISTENT_VOLUMES) {
+            let Some(slot) = home(volume) else { continue };
+            let copy = (text(volume, "/metadata/name").to_owned(), slot);
+            if text(volume, "/metadata/annotations/local.shoal.dev~1state").is_empty() {
+                self.unreported.insert(copy);
+            } else {
+                self.unreported.remove(&copy);
+            }
+        }
         for claim in self.objects.of(CLAIMS).filter(|claim| text(claim, "/status/phase") == "Bound") {
             let [name, uid, volume] =
                 ["/metadata/name", "/metadata/uid", "/spec/volumeName"].map(|field| text(claim, field));
@@ -104,9 +110,6 @@ impl StorageAudit {
                 last_writer: None,
             });
             binding.is_retained |= has_retain(object);
-            if let Some(slot) = binding.home {
-                self.never_bound.remove(&(volume.to_owned(), slot));
-            }
         }
         Ok(())
     }
