@@ -410,7 +410,8 @@ mod tests {
     #[test]
     fn a_group_that_forks_without_end_is_removed() {
         let group = Group(PathBuf::from(format!("/shoal-test-{}-fork", std::process::id())));
-        set(&group.0, &GroupValues { processes: Some(300), ..GroupValues::default() }).unwrap();
+        // A killed process needs CPU time to exit. With the lowest weight, that takes too long on a busy machine.
+        set(&group.0, &GroupValues { shares: 1_024, processes: Some(300), ..GroupValues::default() }).unwrap();
         let mut child = busy(&group.0, "f() { f & f; }; f 2>/dev/null");
         std::thread::sleep(Duration::from_millis(300));
         remove(&group.0).unwrap();
