@@ -12,7 +12,8 @@ use shoal_view::Stored as _;
 impl Roster {
     /// Reason and message where it has none.
     pub(super) fn rejection(&self, pod: &Arc<Object>) -> Option<(String, String)> {
-        let is_here = self.inventory.as_ref().is_some_and(|found| found.sandboxes.contains(pod.uid()));
+        let is_here = self.spared.contains(pod.uid())
+            || self.inventory.as_ref().is_some_and(|found| found.sandboxes.contains(pod.uid()));
         if is_here || !admission::is_new(pod) || shoal_plan::pod::static_pod::is_static_uid(pod.uid()) {
             return None;
         }

@@ -1,5 +1,7 @@
 //! Pods that name their node and do not fit on it.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::json;
 
 use super::{Bench, key, pod};
@@ -31,4 +33,23 @@ async fn a_pod_that_does_not_fit_fails_and_one_that_runs_stays_over_a_restart() 
         assert_eq!((&bench.pod("z").unwrap()["status"]["phase"], bench.running()), (&json!("Running"), 1));
         bench.halt().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_pod_that_the_store_delivers_late_is_not_admitted_again() {
+    let mut bench = Bench::start().await;
+    bench.api.put(key("late"), pod("late", json!({}), json!({})));
+    bench.pass(5).await;
+    let before = bench.machine.containers();
+    bench.halt().await;
+    bench.api.cut_off.store(true, Ordering::SeqCst);
+    bench.api.forget(&key("late"));
+    bench.boot().await;
+    bench.pass(5).await;
+    // The store replays the binding, which has no status yet. The selector stands for a label that the node has lost.
+    bench.api.put(key("late"), pod("late", json!({}), json!({ "nodeSelector": { "no": "where" } })));
+    bench.api.cut_off.store(false, Ordering::SeqCst);
+    bench.pass(60).await;
+    assert_eq!((bench.running(), bench.machine.containers()), (1, before));
+    assert_eq!(bench.pod("late").unwrap()["status"]["phase"], "Running");
 }
