@@ -57,7 +57,9 @@ impl Roster {
         }
         let get = |key: &ObjectKey| Some(self.parts.objects.get(key)?.object());
         // The orphan may be the replacement of this pod. A barrier of an earlier process says nothing about that.
-        if self.found_running_orphan && start_permission::may_share_data(pod) {
+        if self.found_running_orphan
+            && (start_permission::may_share_data(pod) || start_permission::must_not_run_twice(pod, &get))
+        {
             return start_permission::confirmation_wait(pod, self.is_confirmed, &get);
         }
         start_permission::start_wait(pod, is_confirmed, &get)

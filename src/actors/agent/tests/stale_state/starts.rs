@@ -112,6 +112,25 @@ async fn crashed_containers_restart_without_contact_only_in_the_same_boot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopped_stateful_pod_does_not_restart_beside_a_running_orphan_without_contact() {
+    let disk = SimDisk::new(1);
+    let mut bench = Bench::with_database(&disk).await;
+    let meanwhile = |bench: &mut Bench| {
+        for container in bench.machine.containers().iter().filter(|one| one.id.pod_uid == "uid-db") {
+            bench.machine.kill(&container.id);
+        }
+        bench.api.forget(&key("web"));
+    };
+    bench.restart_cut_off(&disk, meanwhile).await;
+    bench.assert_state("db", "AwaitingConfirmation");
+    assert_eq!(bench.running(), 1);
+    bench.api.cut_off.store(false, Ordering::SeqCst);
+    bench.pass(30).await;
+    bench.assert_state("db", "restarts=1 running");
+    assert_eq!(bench.running(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sole_voter_needs_no_barrier_but_obeys_the_out_of_service_taint() {
     let disk = SimDisk::new(1);
     let mut bench = Bench::with_database(&disk).await;
