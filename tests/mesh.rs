@@ -9,6 +9,8 @@ mod addresses;
 mod autoscaling;
 mod backups;
 mod certificates;
+#[cfg(test)]
+mod closed;
 mod cloud;
 #[cfg(test)]
 mod cni;

@@ -191,6 +191,8 @@ pub struct NetworkSettings {
     pub routing: Routing,
     /// Ranges from which VXLAN is accepted in addition to the members' addresses.
     pub vxlan_sources: Vec<Cidr>,
+    /// Outside networks that may open connections to the pod and Service ranges.
+    pub routed_from: Vec<Cidr>,
     /// Namespaces whose pods may send from any address.
     pub source_check_exempt: Vec<String>,
     /// Whether rules for pod traffic are added to the host's firewall.

@@ -8,6 +8,7 @@
 
 pub mod backups;
 pub mod cloud;
+pub mod defaults;
 pub mod directory;
 pub mod encryption;
 pub mod failure_policy;

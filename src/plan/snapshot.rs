@@ -25,7 +25,7 @@ use shoal_model::{CollectTree as _, ObjectKey, ResourceId, Revision};
 
 pub use failures::{DeclaredDead, SilentNodes};
 pub use inputs::Input;
-pub use level::{NewResourcesServed, NfsProvisioning};
+pub use level::{ClosedDefaultsLevel, NewResourcesServed, NfsProvisioning};
 
 /// What a worker has in place of objects that are not its own.
 #[derive(Debug, Default, Clone)]

@@ -12,7 +12,7 @@ use super::raft::LogCommand;
 use super::{Error, Store};
 
 /// The level of this release; 1 is the first that has one.
-pub const OWN: u32 = RETURNING_NODES;
+pub const OWN: u32 = CLOSED_DEFAULTS;
 /// From here on the state has a running digest; see [`super::digest`].
 pub const DIGEST: u32 = 2;
 /// From here on transactions may expect [`Expect::NotTerminating`](super::Expect::NotTerminating).
@@ -42,6 +42,9 @@ pub const PROCEDURES: u32 = 11;
 /// From here on the leader records which nodes serve Ingress, and every replica reports its direct links. Older nodes
 /// would not follow that record, and report nothing.
 pub const RETURNING_NODES: u32 = 12;
+/// From here on an upgraded cluster adopts the restrictions and the encryption that a new cluster has by default. Older
+/// nodes would enforce none of them.
+pub const CLOSED_DEFAULTS: u32 = 13;
 
 /// What this process can do. Builds for tests may be told of less: an older release then meets a newer cluster.
 pub fn able() -> u32 {

@@ -77,6 +77,7 @@ impl NodeSettings {
         LiveValues {
             failure_policy: control.failure_policy(),
             pools: self.network.load_balancer_pools.clone(),
+            routed_from: self.network.routed_from.clone(),
             ingress: self.ingress.clone(),
             acme: self.acme.clone(),
             decide_after: decide_after(control.declare_after),

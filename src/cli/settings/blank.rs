@@ -102,6 +102,7 @@ fn blank_network() -> NetworkSettings {
         wireguard: Default::default(),
         routing: Default::default(),
         vxlan_sources: Vec::new(),
+        routed_from: Vec::new(),
         source_check_exempt: Vec::new(),
         open_firewall: false,
         service_cidr: Cidr::nothing().into(),

@@ -12,6 +12,7 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 use shoal_plan::aggregation::{self, NAMESPACE_CONTROLLER, NamespaceSweep};
+use shoal_plan::cluster::defaults;
 use shoal_plan::write::Condition;
 use shoal_plan::{Command, Controller, Follows, Plan, Snapshot, write};
 
@@ -96,7 +97,11 @@ fn create(name: &str) -> Command {
 }
 
 fn body(name: &str) -> Value {
-    json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } })
+    let mut body = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } });
+    if name == defaults::NAMESPACE {
+        write::set_at(&mut body, &["metadata", "labels"], defaults::initial_labels());
+    }
+    body
 }
 
 /// Deletes what is left, and gives the name free where nothing is. Pods go first: policies, secrets and accounts are there for as long

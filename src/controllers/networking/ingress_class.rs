@@ -124,6 +124,7 @@ pub(super) mod tests {
         cluster.snapshot.set_input(LiveValues {
             failure_policy: Default::default(),
             pools: Vec::new(),
+            routed_from: Vec::new(),
             ingress: IngressSettings { is_enabled, serves_nginx_class, ..IngressSettings::default() },
             acme: Default::default(),
             decide_after: Duration::ZERO,

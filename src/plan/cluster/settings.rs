@@ -55,6 +55,8 @@ pub struct LiveValues {
     pub failure_policy: FailurePolicy,
     /// Addresses for Services of type `LoadBalancer`.
     pub pools: Vec<Cidr>,
+    /// Outside networks that may open connections to the pod and Service ranges.
+    pub routed_from: Vec<Cidr>,
     /// The built-in proxy. Its ports and `max_body` are those of this node.
     pub ingress: IngressSettings,
     /// Automatic certificates.

@@ -13,3 +13,9 @@ impl Input for NewResourcesServed {}
 pub struct NfsProvisioning;
 
 impl Input for NfsProvisioning {}
+
+/// Present once every node enforces the restrictions of [`crate::cluster::defaults`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClosedDefaultsLevel;
+
+impl Input for ClosedDefaultsLevel {}

@@ -30,6 +30,7 @@ const FINGERPRINTS: [u32; OWN as usize + 1] = [
     0xde90_9b1b,
     0xde90_9b1b,
     0xde90_9b1b,
+    0xde90_9b1b,
 ];
 
 fn txn(expect: Expect, action: OpAction) -> Txn {

@@ -8,9 +8,10 @@ use crate::subscription::ChangedObject;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_plan::Snapshot;
+use shoal_plan::cluster::defaults;
 use shoal_plan::cluster::failure_policy::FailurePolicy;
 use shoal_plan::cluster::settings::LiveValues;
-use shoal_plan::snapshot::{Input, NewResourcesServed, NfsProvisioning, SilentNodes};
+use shoal_plan::snapshot::{ClosedDefaultsLevel, Input, NewResourcesServed, NfsProvisioning, SilentNodes};
 use shoal_store as store;
 
 impl ObjectCache {
@@ -57,6 +58,9 @@ impl ObjectCache {
         }
         if level >= store::level::RETURNING_NODES && known.input::<NfsProvisioning>().is_none() {
             self.set_input(NfsProvisioning, |all| all.list(id::STORAGE_CLASSES, None).cloned().collect());
+        }
+        if level >= store::level::CLOSED_DEFAULTS && known.input::<ClosedDefaultsLevel>().is_none() {
+            self.set_input(ClosedDefaultsLevel, |all| all.get(&defaults::key()).cloned().into_iter().collect());
         }
         if level < store::level::FAILURE_POLICY || known.failure_policy().is_some() {
             return;

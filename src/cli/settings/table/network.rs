@@ -62,6 +62,12 @@ pub const SETTINGS: &[Setting] = &[
         "Additional source ranges from which VXLAN is accepted, for nodes whose packets arrive from an address that their Node object does not list (NAT). Empty: only the addresses of cluster members.",
         |s, v| parse::each(v, parse::pool).map(|ranges| s.node.network.vxlan_sources = ranges.concat()),
     ),
+    many(
+        "network.routed_from",
+        "list of address ranges",
+        "Outside networks that may open connections to the pod and Service ranges through a route to a node. Empty: only pods and cluster members may.",
+        |s, v| parse::each(v, parse::pool).map(|ranges| s.node.network.routed_from = ranges.concat()),
+    ).live(),
     one(
         "network.open_firewall",
         "true or false",

@@ -52,6 +52,7 @@ pub fn settings(pools: &[&str], ingress: IngressSettings) -> LiveValues {
     LiveValues {
         failure_policy: shoal_plan::cluster::failure_policy::FailurePolicy::default(),
         pools: pools.iter().map(|pool| pool.parse().unwrap()).collect(),
+        routed_from: Vec::new(),
         ingress,
         acme: shoal_plan::net::proxy_settings::AcmeSettings::default(),
         decide_after: Duration::ZERO,

@@ -34,6 +34,7 @@ pub(super) fn configure(snapshot: &mut Snapshot, ingress: IngressSettings, email
     snapshot.set_input(LiveValues {
         failure_policy: Default::default(),
         pools: Vec::new(),
+        routed_from: Vec::new(),
         ingress,
         acme: AcmeSettings { email: email.map(str::to_owned), ..AcmeSettings::default() },
         decide_after: Duration::ZERO,

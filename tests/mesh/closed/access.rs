@@ -1,0 +1,1 @@
+//! Pod Security for users of a namespace, and access to credentials.

@@ -1,0 +1,1 @@
+//! Encryption of pod traffic without a setting.

@@ -1,0 +1,1 @@
+//! The pod, Service and link-local ranges are closed.

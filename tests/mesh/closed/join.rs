@@ -1,0 +1,1 @@
+//! What a join checks, and what a token admits.

@@ -1,0 +1,1 @@
+//! Redirects to HTTPS, and the backends that the proxy may reach.
