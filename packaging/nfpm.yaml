@@ -23,6 +23,7 @@ umask: 0o022
 contents:
   - { src: root/bin/shoal, dst: /usr/bin/shoal }
   - { src: root/lib/systemd/system/shoal.service, dst: /usr/lib/systemd/system/shoal.service }
+  - { src: root/lib/systemd/system/shoal-boot.service, dst: /usr/lib/systemd/system/shoal-boot.service }
   - { src: packaging/networkmanager.conf, dst: /usr/lib/NetworkManager/conf.d/90-shoal.conf, file_info: { mode: 0o644 } }
   - { dst: /etc/shoal, type: dir }
   - { src: root/etc/shoal/config.toml, dst: /etc/shoal/config.toml, type: "config|noreplace" }

@@ -3,7 +3,9 @@
 //! - `configuration` validates the flags, and `document` writes them into the configuration file.
 //! - `layout` has the paths, and `unit_file` the text of the unit.
 //! - `service` enables and starts the unit; `unit` stops it for other commands.
+//! - `boot` is the command of the unit that precedes the network.
 
+pub mod boot;
 pub mod configuration;
 mod document;
 pub mod layout;
@@ -66,11 +68,15 @@ pub fn run(flags: &InstallFlags) -> Result<ExitCode, Failure> {
     let packaged_unit = layout::packaged_unit().filter(|_| is_packaged);
     match packaged_unit {
         Some(packaged) if old_unit.is_some() => {
+            shoal_runtime::directory::remove(&layout.boot_unit())?;
             fs::remove_file(&layout.unit)?;
             println!("removed {}, which hid {}", layout.unit.display(), packaged.display());
         }
         Some(_) => {}
-        None => write(&layout.unit, 0o644, unit_file::render(binary, &layout).as_bytes())?,
+        None => {
+            write(&layout.boot_unit(), 0o644, unit_file::render_boot(binary, &layout).as_bytes())?;
+            write(&layout.unit, 0o644, unit_file::render(binary, &layout).as_bytes())?;
+        }
     }
     if !is_on_host {
         println!("nothing was enabled or started, because --units was given");

@@ -94,6 +94,7 @@ fn before_clap(typed: &[OsString]) -> Option<ExitCode> {
         [word, directory] if word == shoal_transfer::SENDER_COMMAND => {
             Some(shoal_transfer::run_sender(directory.as_ref()))
         }
+        [word, rest @ ..] if word == install::boot::COMMAND => Some(install::boot::run(rest)),
         [word, rest @ ..] if word == upgrade::check::COMMAND => Some(upgrade::check::run(rest)),
         [word, data, line @ ..] if word == upgrade::guard::COMMAND => {
             Some(upgrade::guard::run(data.as_ref(), line, install::tell_ready))

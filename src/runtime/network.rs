@@ -76,6 +76,11 @@ pub trait PodNetwork: Send + Sync + 'static {
         Ok(())
     }
 
+    /// The host ports of the attached pods.
+    fn host_ports(&self) -> Vec<HostPort> {
+        Vec::new()
+    }
+
     /// Pod uids that are attached.
     ///
     /// # Errors

@@ -234,6 +234,7 @@ impl Cluster {
     /// Restarts processes, and passes on records, directories and messages, each after a random delay.
     async fn tick(&mut self) -> Outcome {
         let current = Arc::new(TunnelInputs {
+            host_ports: shoal_plan::net::wireguard::PortRanges::default(),
             is_enabled: self.is_enabled,
             key_rotation: KEY_ROTATION,
             endpoint: None,

@@ -39,6 +39,11 @@ impl InstallLayout {
         Ok(Self { staging, unit, config_directory: root.join("etc/shoal"), binary: root.join("usr/local/bin/shoal") })
     }
 
+    /// The unit that [`UNIT`] pulls into the boot.
+    pub fn boot_unit(&self) -> PathBuf {
+        self.unit.with_file_name("shoal-boot.service")
+    }
+
     pub fn config(&self) -> PathBuf {
         self.config_directory.join("config.toml")
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::layout::InstallLayout;
 
 const TEMPLATE: &str = include_str!("../../../packaging/shoal.service");
+const BOOT_TEMPLATE: &str = include_str!("../../../packaging/shoal-boot.service");
 /// Every release has written this line.
 const DESCRIPTION: &str = "Description=Shoal, a container orchestrator";
 const EXEC_START: &str = "ExecStart=";
@@ -12,13 +13,21 @@ const ENVIRONMENT_FILE: &str = "EnvironmentFile=";
 
 /// The unit that runs `binary` with the configuration of `layout`.
 pub fn render(binary: &Path, layout: &InstallLayout) -> String {
+    fill(TEMPLATE, format!("{} up", quote(&binary.display().to_string())), layout)
+}
+
+/// The unit that precedes the host's network.
+pub fn render_boot(binary: &Path, layout: &InstallLayout) -> String {
+    fill(BOOT_TEMPLATE, format!("-{} block-ranges", quote(&binary.display().to_string())), layout)
+}
+
+fn fill(template: &str, mut command: String, layout: &InstallLayout) -> String {
     // systemd expands variables in the arguments only.
-    let mut command = format!("{} up", quote(&binary.display().to_string()));
     if layout.staging.is_some() {
         command += &format!(" --config {}", quote(&layout.config().display().to_string()).replace('$', "$$"));
     }
     let environment = layout.environment().display().to_string().replace('%', "%%");
-    let lines = TEMPLATE.lines().map(|line| match line {
+    let lines = template.lines().map(|line| match line {
         _ if line.starts_with(EXEC_START) => format!("{EXEC_START}{command}\n"),
         _ if line.starts_with(ENVIRONMENT_FILE) => format!("{ENVIRONMENT_FILE}-{environment}\n"),
         _ => format!("{line}\n"),
@@ -88,6 +97,7 @@ mod tests {
         let layout =
             InstallLayout { staging: None, unit: "".into(), config_directory: "/etc/shoal".into(), binary: "".into() };
         assert_eq!(render(Path::new("/usr/bin/shoal"), &layout), TEMPLATE);
+        assert_eq!(render_boot(Path::new("/usr/bin/shoal"), &layout), BOOT_TEMPLATE);
         assert!(is_own(TEMPLATE) && !sets_variables(TEMPLATE));
         assert!(TEMPLATE.contains("\nKillMode=process\n") && TEMPLATE.contains("\nDelegate=yes\n"));
     }

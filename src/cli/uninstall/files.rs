@@ -18,7 +18,7 @@ pub fn installed(layout: &InstallLayout, is_unit_own: bool, keep_data: bool) -> 
         paths.push(layout.unit.with_extension("service.d"));
         paths.push(layout.unit.clone());
     }
-    paths.push(layout.token());
+    paths.extend([layout.boot_unit(), layout.token()]);
     if !keep_data {
         paths.extend(CONFIGURATION.map(|name| layout.config_directory.join(name)));
         paths.extend([layout.environment(), layout.previous_config(), layout.config()]);

@@ -28,7 +28,7 @@ pub fn hand_over(typed: &[OsString]) {
     if guard_pid().is_some() || UpgradeDirectory::of_this_process().is_some() || words.contains(&"--rollback") {
         return;
     }
-    let data = data_directory(&sources(&words));
+    let data = find_data(&words);
     let directory = UpgradeDirectory::new(&data);
     // Root must not execute a file from another user's directory.
     if !std::fs::metadata(directory.path()).is_ok_and(|found| found.uid() == nix::unistd::geteuid().as_raw()) {
@@ -41,6 +41,11 @@ pub fn hand_over(typed: &[OsString]) {
             "warning: failed to run the binary that `shoal upgrade` selected: {error}; using the installed binary"
         );
     }
+}
+
+/// The data directory that a command line selects, without parsing its other flags and settings.
+pub fn find_data(words: &[&str]) -> PathBuf {
+    data_directory(&sources(words))
 }
 
 fn delegate(directory: &UpgradeDirectory, typed: &[OsString]) -> io::Result<()> {

@@ -291,6 +291,10 @@ impl PodNetwork for BridgeNetwork {
         repaired
     }
 
+    fn host_ports(&self) -> Vec<super::HostPort> {
+        self.ipam.lock().forwards().into_iter().map(|forward| forward.port).collect()
+    }
+
     async fn attached(&self) -> Result<Vec<String>, Error> {
         Ok(self.ipam.lock().uids().into_iter().collect())
     }

@@ -196,6 +196,10 @@ impl PodNetwork for ChainedNetwork {
         self.plugins.bridge.repair_rules().await
     }
 
+    fn host_ports(&self) -> Vec<super::HostPort> {
+        self.plugins.bridge.host_ports()
+    }
+
     async fn attached(&self) -> Result<Vec<String>, Error> {
         self.plugins.bridge.attached().await
     }

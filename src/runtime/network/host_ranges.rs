@@ -99,7 +99,8 @@ impl HostLinks {
     fn destinations(&self, route: &RouteMessage) -> Vec<HostRange> {
         let mut ranges = Vec::new();
         let is_generated = matches!(route.header.kind, RouteType::Local | RouteType::Broadcast | RouteType::Anycast);
-        if is_generated || route.header.protocol == RouteProtocol::Other(PROTOCOL) {
+        let is_from_boot = route.attributes.contains(&RouteAttribute::Priority(super::wireguard::BOOT_METRIC));
+        if is_generated || is_from_boot || route.header.protocol == RouteProtocol::Other(PROTOCOL) {
             return ranges;
         }
         let (mut destination, mut gateway, mut device) = (None, None, String::new());

@@ -3,6 +3,7 @@
 //! Everything that carries traffic is in the kernel or in a separate `wireguard-go` process, and a new node process
 //! adopts it. `shoal_node::net::wireguard` makes the decisions.
 
+mod boot;
 mod control;
 mod device;
 mod guard;
@@ -27,6 +28,8 @@ use shoal_model::IpFamily;
 use shoal_node::net::wireguard::{PeerChange, TunnelProbe, TunnelRoute, TunnelStage};
 use tokio::sync::{OnceCell, watch};
 
+pub(super) use boot::BOOT_METRIC;
+pub use boot::block_ranges;
 use super::link;
 use super::options::NetworkOptions;
 use super::routes::wireguard_name;
@@ -87,6 +90,8 @@ pub struct HostTunnels {
     options: TunnelOptions,
     device: OnceCell<TunnelDevice>,
     routes: TunnelRoutes,
+    /// Set once this process has tried to store the ranges for the next boot.
+    stored_ranges: OnceCell<()>,
     prober: watch::Sender<Option<Arc<TunnelProber>>>,
 }
 
@@ -94,7 +99,7 @@ impl HostTunnels {
     /// Opens no socket, so that a node without encryption has no cost.
     pub fn new(options: TunnelOptions) -> Self {
         let routes = TunnelRoutes::new(&options.network, options.port);
-        Self { options, device: OnceCell::new(), routes, prober: watch::Sender::default() }
+        Self { options, device: OnceCell::new(), routes, stored_ranges: OnceCell::new(), prober: watch::Sender::default() }
     }
 
     async fn device(&self) -> Result<&TunnelDevice, Error> {
@@ -112,6 +117,14 @@ impl HostTunnels {
             .map_err(|error| Error::System(format!("failed to open the ICMP socket for WireGuard probes: {error}")))?;
         self.prober.send_replace(Some(Arc::new(prober)));
         Ok(())
+    }
+
+    /// A full disk must not keep the node from its peers.
+    async fn store_ranges(&self) {
+        let ranges = boot::ranges(&self.options.network);
+        if let Err(error) = self.with_files("write", move |directory| key::save_ranges(directory, &ranges)).await {
+            tracing::warn!(%error, "the host cannot block unencrypted pod traffic during its next boot");
+        }
     }
 
     async fn with_files<T: Send + 'static>(
@@ -135,7 +148,9 @@ impl Tunnels for HostTunnels {
 
     async fn save(&self, stored: &StoredTunnel) -> Result<(), Error> {
         let stored = stored.clone();
-        self.with_files("write", move |directory| key::save(directory, &stored)).await
+        self.with_files("write", move |directory| key::save(directory, &stored)).await?;
+        self.store_ranges().await;
+        Ok(())
     }
 
     async fn ensure_device(&self, key: &PrivateKey) -> Result<DeviceStatus, Error> {
@@ -151,7 +166,11 @@ impl Tunnels for HostTunnels {
     }
 
     async fn route(&self, stage: TunnelStage, peers: Option<&[TunnelRoute]>) -> Result<(), Error> {
-        self.routes.apply(stage, peers).await
+        self.routes.apply(stage, peers).await?;
+        if stage == TunnelStage::Require {
+            self.stored_ranges.get_or_init(|| self.store_ranges()).await;
+        }
+        Ok(())
     }
 
     async fn send_probes(&self, probes: &[TunnelProbe]) {

@@ -236,6 +236,7 @@ impl<'a> Session<'a> {
             port: self.driver.port,
             endpoint: self.inputs.endpoint,
             instance: self.device.as_ref().map_or(0, |device| device.instance),
+            host_ports: self.inputs.host_ports.clone(),
         };
         let mut actions = self.engine.step(&local, self.started.elapsed());
         if self.engine.stage() == TunnelStage::Off {

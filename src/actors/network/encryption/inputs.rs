@@ -13,13 +13,14 @@ use crate::settings::LiveSettings;
 use crate::settings::sync::stored_encryption;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
-use shoal_model::NodeId;
+use shoal_model::{CollectTree as _, NodeId};
 use shoal_plan::Follows;
 use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::cluster::restore;
 use shoal_plan::net::tunnels::TunnelReport;
-use shoal_plan::net::wireguard::{TunnelNode, TunnelStage};
-use shoal_store::Store;
+use shoal_plan::net::wireguard::{PortRanges, TunnelNode, TunnelStage};
+use shoal_runtime::PodNetwork;
+use shoal_store::{Store, level};
 use shoal_view::ObjectCache;
 use shoal_world::tick;
 
@@ -38,6 +39,7 @@ pub struct TunnelInputs {
     pub is_enabled: bool,
     pub key_rotation: Duration,
     pub endpoint: Option<SocketAddr>,
+    pub host_ports: PortRanges,
     /// All nodes; empty until the local store may be used.
     pub nodes: Vec<TunnelNode>,
     /// Whether a quorum has confirmed the local store, so that it is no older than that of an earlier process.
@@ -51,6 +53,7 @@ pub struct TunnelSources {
     pub store: Store,
     pub cache: Arc<ObjectCache>,
     pub mesh: Mesh,
+    pub network: Arc<dyn PodNetwork>,
 }
 
 /// The results of slow requests.
@@ -108,7 +111,7 @@ impl TunnelSources {
         while self.is_needed(reports) {
             subscription.take();
             let Lookups { endpoint, is_confirmed } = *lookups.borrow_and_update();
-            let mut next = TunnelInputs { endpoint, nodes: self.nodes(), ..self.settings() };
+            let mut next = TunnelInputs { endpoint, host_ports: self.host_ports(), nodes: self.nodes(), ..self.settings() };
             next.is_current = is_confirmed && !next.nodes.is_empty() && !self.is_outdated(next.is_enabled);
             let pause = PAUSE_PER_NODE * u32::try_from(next.nodes.len()).unwrap_or(u32::MAX);
             let is_changed = **inputs.borrow() != next;
@@ -124,6 +127,14 @@ impl TunnelSources {
                 () = tick::sleep(POLL_INTERVAL) => {}
             }
         }
+    }
+
+    fn host_ports(&self) -> PortRanges {
+        if self.store.level() < level::CLOSED_DEFAULTS {
+            return PortRanges::default();
+        }
+        let addresses = self.network.host_ports().into_iter().map(|port| port.host);
+        PortRanges::covering(&addresses.filter(|at| !at.ip().is_loopback()).map(|at| at.port()).collect_tree())
     }
 
     fn nodes(&self) -> Vec<TunnelNode> {

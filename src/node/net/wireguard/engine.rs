@@ -9,6 +9,7 @@ use shoal_model::{Cidr, CollectTree as _, IpFamily, IpRanges, SharedSort as _, T
 use super::claims::{ClaimIndex, Grant, installed_key};
 use super::device::{DevicePeer, PeerChange, PeerUpdate, probe_address};
 use super::peer::{MAX_RELAYS, MIN_INTERVAL, OwnState, TunnelMessage, TunnelPeer};
+use super::ports::PortRanges;
 use super::record::{TunnelKey, TunnelNode, TunnelRecord, TunnelStage};
 use super::stages::next_stage;
 use super::status::{TunnelPath, TunnelProblem, TunnelRoute, TunnelStatus};
@@ -36,6 +37,7 @@ pub struct TunnelLocal {
     pub endpoint: Option<SocketAddr>,
     /// See [`TunnelRecord::instance`].
     pub instance: u64,
+    pub host_ports: PortRanges,
 }
 
 /// The effects of one step, in the order in which to apply them.
@@ -211,7 +213,7 @@ impl TunnelEngine {
 
     /// The record to publish once the stage is stored and the routes are applied; `None` at the stage `Off`.
     pub fn record(&self) -> Option<TunnelRecord> {
-        let TunnelLocal { key, next_key, port, endpoint, instance, is_enabled } = self.local;
+        let TunnelLocal { key, next_key, port, endpoint, instance, is_enabled, .. } = self.local;
         let is_done = |node: &TunnelNode| match self.peers.get(&node.name) {
             Some(peer) => peer.is_encrypted || !peer.is_live(),
             None => node.is_dead || node.name == self.own.name,
@@ -222,7 +224,8 @@ impl TunnelEngine {
             TunnelStage::Prefer => is_enabled && self.is_current && self.nodes.values().all(is_done),
             TunnelStage::Require => true,
         };
-        Some(TunnelRecord { key, next_key, port, endpoint, stage: self.stage, encrypts_all, instance })
+        let host_ports = self.local.host_ports.clone();
+        Some(TunnelRecord { key, next_key, port, endpoint, stage: self.stage, encrypts_all, instance, host_ports })
     }
 
     /// One route for each other node. That of a node without a usable key has only its addresses.
@@ -347,6 +350,9 @@ impl TunnelEngine {
             node: name.clone(),
             pod_cidrs: grant.pod_cidrs.clone(),
             addresses: grant.addresses.clone(),
+            host_ports: (self.nodes.get(name).and_then(|node| node.record.as_ref()))
+                .map(|record| record.host_ports.clone())
+                .unwrap_or_default(),
             is_encrypted: self.is_encrypted(name),
             is_at_own_address: self.peers.get(name).is_some_and(TunnelPeer::is_at_own_address)
                 && !sharing.contains(name)

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use shoal_model::{Cidr, json_text};
 
-/// A record has about 250 bytes. The rest is reserved for fields of later versions.
+use super::ports::PortRanges;
+
+/// A record has about 250 bytes, and up to 600 more for host ports.
 const MAX_RECORD_BYTES: usize = 1024;
 
 /// A Curve25519 public key. Its text form is Base64, as in the output of `wg`.
@@ -55,6 +57,9 @@ pub struct TunnelRecord {
     pub encrypts_all: bool,
     /// Changes when the device is created again, and has therefore lost its sessions.
     pub instance: u64,
+    /// The host ports of the node's pods, except those on a loopback address.
+    #[serde(default, skip_serializing_if = "PortRanges::is_empty")]
+    pub host_ports: PortRanges,
 }
 
 /// A node of the directory. Nodes write most of this themselves, so it is validated before use.

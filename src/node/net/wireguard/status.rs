@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use super::ports::PortRanges;
 use shoal_model::{Cidr, Timestamp};
 
 /// The path between two nodes. Both must use the same one, because allowed IPs also filter received packets.
@@ -22,6 +23,8 @@ pub struct TunnelRoute {
     pub pod_cidrs: Vec<Cidr>,
     /// Its node addresses, except those that this node has too. Each address is in only one route.
     pub addresses: Vec<IpAddr>,
+    /// The ports at `addresses` that lead to its pods.
+    pub host_ports: PortRanges,
     /// Whether to send through the tunnel. Always true at the stage `Require`.
     pub is_encrypted: bool,
     /// Whether the path is direct, its endpoint is one of `addresses`, and neither end shares an address with a node.

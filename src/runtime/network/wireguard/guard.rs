@@ -62,6 +62,10 @@ impl GuardRules<'_> {
                 for (set, _) in sets.into_iter().filter(|(_, is_member)| *is_member) {
                     add(set, address.to_string(), String::new());
                 }
+                for (first, last) in peer.host_ports.ranges() {
+                    let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
+                    add("host_ports", format!("{address} . {ports}"), String::new());
+                }
                 if let Some(Some(source)) = sources.get(address) {
                     add("sources", address.to_string(), source.to_string());
                 }
@@ -82,6 +86,7 @@ impl GuardRules<'_> {
   set nodes {{ type {address}; }}
   set verified {{ type {address}; }}
   set encrypted {{ type {address}; flags interval; }}
+  set host_ports {{ type {address} . inet_service; flags interval; }}
   set paused {{ type inet_proto; flags dynamic,timeout; }}
   map sources {{ type {address} : {address}; }}
   chain encrypt {{
@@ -205,6 +210,7 @@ impl GuardRules<'_> {
     {required}{ip} daddr {cluster} {ip} daddr != {pods} oifname != "{device}" goto encrypt
     {ip} daddr != @nodes accept
     {required}ct direction original meta l4proto {{ tcp, udp, sctp }} th dport 30000-32767 jump to_node_port
+    {required}ct direction original meta l4proto {{ tcp, udp, sctp }} {ip} daddr . th dport @host_ports jump to_node_port
     {ip} saddr {cluster} goto to_node
     meta mark & {socket_marks} != 0 goto to_node
     ct label {label} goto to_node

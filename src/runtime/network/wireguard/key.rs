@@ -10,6 +10,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use shoal_model::Cidr;
 use shoal_node::net::wireguard::{TunnelKey, TunnelStage};
 use shoal_world::clock::{Clock as _, SystemClock};
 use shoal_world::entropy::{Entropy, SystemEntropy};
@@ -21,6 +22,8 @@ pub(super) const DIRECTORY: &str = "wireguard";
 /// Has one line each for the key, its creation time, and the next key if there is one.
 const KEY_FILE: &str = "key";
 const STAGE_FILE: &str = "stage";
+/// The pod and Service ranges, one in each line.
+const RANGES_FILE: &str = "ranges";
 
 /// A Curve25519 private key. `Debug` prints only its public key.
 #[derive(Clone, PartialEq, Eq)]
@@ -104,6 +107,18 @@ pub(super) fn save(directory: &Path, stored: &StoredTunnel) -> io::Result<()> {
     let line = |key: &PrivateKey| format!("{}\n", STANDARD.encode(key.secret));
     let next = stored.next_key.as_ref().map(line).unwrap_or_default();
     replace(directory, KEY_FILE, &format!("{}{}\n{next}", line(&stored.key), stored.key_created))
+}
+
+pub(super) fn save_ranges(directory: &Path, ranges: &[Cidr]) -> io::Result<()> {
+    let lines: Vec<String> = ranges.iter().map(|range| format!("{range}\n")).collect();
+    unless_missing(replace(directory, RANGES_FILE, &lines.concat())).map(drop)
+}
+
+/// The stored ranges if the stage is `Require`, as [`load`] reads it, and otherwise none. Writes nothing.
+pub(super) fn required_ranges(directory: &Path) -> io::Result<Vec<Cidr>> {
+    let stage = read(&directory.join(STAGE_FILE))?.and_then(|text| TunnelStage::parse(text.trim()));
+    let ranges = read(&directory.join(RANGES_FILE))?.filter(|_| stage.is_none_or(|stage| stage == TunnelStage::Require));
+    Ok(ranges.unwrap_or_default().lines().filter_map(|line| line.parse().ok()).collect())
 }
 
 pub(super) fn remove(directory: &Path) -> io::Result<()> {

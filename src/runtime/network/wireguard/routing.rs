@@ -20,6 +20,7 @@ use shoal_world::task::spawn_blocking;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::boot;
 use super::guard::{self, GuardRules};
 use crate::network::options::NetworkOptions;
 use crate::network::routes::{preferred_source, wireguard_name};
@@ -51,6 +52,8 @@ struct State {
     /// The input of the last pass if it succeeded, and the time of the next comparison.
     applied: Option<(Input, Instant)>,
     families: [FamilyState; 2],
+    /// Whether the routes of the boot were removed.
+    is_unblocked: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -109,6 +112,11 @@ impl TunnelRoutes {
         for (pods, family) in self.options.pod_cidr.iter().collect::<Vec<_>>().into_iter().zip(&mut state.families) {
             outcome = outcome.and(self.reconcile(&host, pods, &input, family).await);
         }
+        // The route to the Service range comes with the bridge.
+        if has_bridge && outcome.is_ok() && !state.is_unblocked {
+            outcome = boot::unblock_ranges(&host, &self.options).await;
+            state.is_unblocked = outcome.is_ok();
+        }
         let interval = CHECK_INTERVAL + CHECK_INTERVAL_PER_PEER * peers.unwrap_or_default().len() as u32;
         state.applied = outcome.is_ok().then_some((input, Instant::now() + interval));
         outcome
@@ -127,7 +135,7 @@ impl TunnelRoutes {
                 table.remove_route(kind, range).await?;
             }
         }
-        Ok(())
+        boot::unblock_ranges(host, options).await
     }
 
     async fn configure_device(&self, host: &Handle, index: Option<u32>) -> Result<(), Error> {

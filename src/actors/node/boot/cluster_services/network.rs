@@ -56,8 +56,8 @@ impl ClusterServices<'_> {
             world: self.world.clone(),
         };
         let store = core.registry.store().clone();
-        let sources =
-            TunnelSources { live: self.settings.live(), store, cache: core.cache.clone(), mesh: mesh.clone() };
+        let (cache, network) = (core.cache.clone(), self.network.clone());
+        let sources = TunnelSources { live: self.settings.live(), store, cache, mesh: mesh.clone(), network };
         PodEncryption { driver, sources, agent: core.agent.clone() }
     }
 

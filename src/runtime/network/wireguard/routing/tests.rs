@@ -8,6 +8,7 @@ use nix::sched::{CloneFlags, unshare};
 use super::*;
 use crate::network::IpRanges;
 use crate::network::options::TrafficOptions;
+use crate::network::wireguard::key;
 
 const CREATE_DEVICE: &str = "ip link add b.wg up type veth peer name far; ip link set far up";
 
@@ -37,7 +38,7 @@ fn isolated_node() -> TunnelRoutes {
         node_addresses: vec!["192.0.2.1".parse().unwrap()],
         own_ports: vec![6443],
         api: None,
-        services: None,
+        services: Some(ranges(["10.96.0.0/16", "fd01::/112"])),
         traffic: TrafficOptions::default(),
     };
     TunnelRoutes::new(&options, 51_843)
@@ -48,6 +49,7 @@ fn peers(is_encrypted: bool) -> Vec<TunnelRoute> {
         node: "peer".into(),
         pod_cidrs: vec!["10.244.2.0/24".parse().unwrap(), "fd00:0:0:2::/64".parse().unwrap()],
         addresses: vec!["192.0.2.2".parse().unwrap()],
+        host_ports: vec![(53, 53), (8080, 8090)].into(),
         is_encrypted,
         is_at_own_address: true,
     }]
@@ -125,4 +127,47 @@ async fn wireguard_off_leaves_no_rule_or_route() {
         assert_eq!(link_to("10.244.9.2"), if stage == Require { "b.wg" } else { "uplink" }, "{stage:?}");
     }
     assert_eq!(state(), before);
+}
+
+#[tokio::test]
+async fn wireguard_carries_the_first_packet_to_a_host_port_on_any_path() {
+    let routes = isolated_node();
+    shell(
+        "nft 'table ip m { chain seen { type filter hook postrouting priority 200;
+         oifname \"b.wg\" meta l4proto udp counter; oifname \"uplink\" meta l4proto udp counter; }; }'",
+    );
+    for (is_at_own_address, expected) in [(true, ["3", "1"]), (false, ["6", "2"])] {
+        let peers = [TunnelRoute { is_at_own_address, ..peers(true).remove(0) }];
+        routes.apply(TunnelStage::Require, Some(&peers)).await.unwrap();
+        for port in [53, 8080, 8090, 8091] {
+            UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"secret", ("192.0.2.2", port)).unwrap();
+        }
+        let listed = shell("nft list chain ip m seen");
+        let counts: Vec<_> = listed.split("packets ").skip(1).filter_map(|rest| rest.split(' ').next()).collect();
+        assert_eq!(counts, expected, "{listed}");
+    }
+    let state = routes.state.lock().await;
+    assert!(!state.families[0].guard.as_ref().unwrap().0.repair().await.unwrap());
+}
+
+#[tokio::test]
+async fn wireguard_ranges_are_unreachable_from_the_boot_until_the_node_has_routes() {
+    let routes = isolated_node();
+    shell("ip route add 10.96.7.0/24 dev uplink");
+    let data = tempfile::tempdir().unwrap();
+    let directory = data.path().join(key::DIRECTORY);
+    let links = || ["10.244.2.2", "fd00:0:0:2::2", "10.96.0.10", "fd01::a", "10.96.7.1"].map(link_to);
+    std::fs::create_dir(&directory).unwrap();
+    key::save_ranges(&directory, &boot::ranges(&routes.options)).unwrap();
+    for (stage, link) in [("prefer", "uplink"), ("require", "none")] {
+        std::fs::write(directory.join("stage"), stage).unwrap();
+        boot::block_ranges(data.path()).await.unwrap();
+        assert_eq!(links(), [link, link, link, link, "uplink"]);
+    }
+    let found = crate::network::host_ranges::read("b").await.unwrap();
+    assert!(!found.iter().any(|found| found.occupied.range.prefix() == 16), "{found:?}");
+
+    routes.apply(TunnelStage::Require, None).await.unwrap();
+    assert_eq!(links()[..2], ["b.wg"; 2]);
+    assert!(!shell("ip route; ip -6 route").contains("unreachable"));
 }
