@@ -28,12 +28,12 @@ use shoal_model::IpFamily;
 use shoal_node::net::wireguard::{PeerChange, TunnelProbe, TunnelRoute, TunnelStage};
 use tokio::sync::{OnceCell, watch};
 
-pub(super) use boot::BOOT_METRIC;
-pub use boot::block_ranges;
 use super::link;
 use super::options::NetworkOptions;
 use super::routes::wireguard_name;
 use crate::{Error, netns};
+pub(super) use boot::BOOT_METRIC;
+pub use boot::block_ranges;
 use device::TunnelDevice;
 use probe::TunnelProber;
 use routing::TunnelRoutes;
@@ -99,7 +99,13 @@ impl HostTunnels {
     /// Opens no socket, so that a node without encryption has no cost.
     pub fn new(options: TunnelOptions) -> Self {
         let routes = TunnelRoutes::new(&options.network, options.port);
-        Self { options, device: OnceCell::new(), routes, stored_ranges: OnceCell::new(), prober: watch::Sender::default() }
+        Self {
+            options,
+            device: OnceCell::new(),
+            routes,
+            stored_ranges: OnceCell::new(),
+            prober: watch::Sender::default(),
+        }
     }
 
     async fn device(&self) -> Result<&TunnelDevice, Error> {

@@ -111,7 +111,8 @@ impl TunnelSources {
         while self.is_needed(reports) {
             subscription.take();
             let Lookups { endpoint, is_confirmed } = *lookups.borrow_and_update();
-            let mut next = TunnelInputs { endpoint, host_ports: self.host_ports(), nodes: self.nodes(), ..self.settings() };
+            let mut next =
+                TunnelInputs { endpoint, host_ports: self.host_ports(), nodes: self.nodes(), ..self.settings() };
             next.is_current = is_confirmed && !next.nodes.is_empty() && !self.is_outdated(next.is_enabled);
             let pause = PAUSE_PER_NODE * u32::try_from(next.nodes.len()).unwrap_or(u32::MAX);
             let is_changed = **inputs.borrow() != next;

@@ -16,7 +16,6 @@ use crate::network::Cidr;
 use crate::network::link::{self, allow, failed};
 use crate::network::options::NetworkOptions;
 
-
 /// The metric of the routes, which identifies them.
 pub const BOOT_METRIC: u32 = 4_000_000_083;
 

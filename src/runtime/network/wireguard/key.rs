@@ -117,7 +117,8 @@ pub(super) fn save_ranges(directory: &Path, ranges: &[Cidr]) -> io::Result<()> {
 /// The stored ranges if the stage is `Require`, as [`load`] reads it, and otherwise none. Writes nothing.
 pub(super) fn required_ranges(directory: &Path) -> io::Result<Vec<Cidr>> {
     let stage = read(&directory.join(STAGE_FILE))?.and_then(|text| TunnelStage::parse(text.trim()));
-    let ranges = read(&directory.join(RANGES_FILE))?.filter(|_| stage.is_none_or(|stage| stage == TunnelStage::Require));
+    let ranges =
+        read(&directory.join(RANGES_FILE))?.filter(|_| stage.is_none_or(|stage| stage == TunnelStage::Require));
     Ok(ranges.unwrap_or_default().lines().filter_map(|line| line.parse().ok()).collect())
 }
 
