@@ -128,11 +128,10 @@ async fn keys_to_write(session: &Session, flags: &BackupFlags) -> Result<BackupK
         recipients.extend(items(&said, "backupRecipients").iter().filter_map(|one| one.as_str().map(str::to_owned)));
     }
     if recipients.is_empty() {
-        eprintln!(
-            "warning: the backup is not encrypted and holds every Secret; use --passphrase-file or --recipient to \
-             encrypt it, or --plain to silence this warning"
-        );
-        return Ok(BackupKeys::default());
+        return Err(Failure::usage(
+            "a backup holds every Secret, so it needs a key: pass --passphrase-file or --recipient, or set \
+             backup.recipients; to write it unencrypted, pass --plain",
+        ));
     }
     Ok(BackupKeys::for_recipients(&recipients)?)
 }

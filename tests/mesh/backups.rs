@@ -153,9 +153,12 @@ fn secrets_are_plain_on_no_disk_and_an_encrypted_backup_brings_them_into_an_empt
     let mut a = Machine::found(&segment, "a", "hollow");
     a.kubectl(&["create", "secret", "generic", "database-password", "--from-literal=k=hunter2hunter2!"]);
     assert!(a.has_on_disk("database-password") && !a.has_on_disk(STORED));
-    a.shoal(&["backup", &for_key]);
+    let refused = a.try_shoal(&["backup", &for_key]).expect_err("there is no key");
+    assert!(refused.contains("--passphrase-file") && refused.contains("--plain"), "{refused}");
+    assert!(!Path::new(&for_key).exists());
+    a.shoal(&["backup", &for_key, "--plain"]);
     assert_eq!(fs::metadata(&for_key).expect("the file").permissions().mode() & 0o777, 0o600);
-    assert!(read(Path::new(&for_key)).1.contains_key("secrets/default/database-password"), "without a key it is plain");
+    assert!(read(Path::new(&for_key)).1.contains_key("secrets/default/database-password"), "the file is plain");
     a.kill_9();
     a.set("SHOAL_BACKUP_DIRECTORY", &scheduled);
     a.set("SHOAL_BACKUP_RECIPIENTS", &key.to_public().to_string());

@@ -10,8 +10,8 @@ use crate::confirm::Confirmation;
 use crate::failure::Failure;
 
 const BACKUP_EXAMPLES: &str = "Examples:
-  shoal backup cluster.backup --plain
-  shoal backup secret.backup --passphrase-file passphrase.txt
+  shoal backup cluster.backup --passphrase-file passphrase.txt
+  shoal backup cluster.backup --recipient age1...
   shoal backup list
   shoal backup list -o json
   shoal backup --volumes /mnt/backups --passphrase-file passphrase.txt --keep 7
@@ -45,7 +45,7 @@ pub struct BackupFlags {
     /// Encrypt for this age public key (repeatable) [default: the setting backup.recipients]
     #[arg(long, value_name = "KEY", group = "keys")]
     pub recipient: Vec<String>,
-    /// Do not encrypt, and do not warn about it
+    /// Write the file unencrypted, although it holds every Secret
     #[arg(long, group = "keys")]
     pub plain: bool,
     /// With `verify`: decrypt a backup file with an age private key from this file
