@@ -1,9 +1,14 @@
 //! The audit sink that appends to a rotated file.
 //!
 //! The file is opened for each batch, so another program can move or delete it. It is never synced.
+//!
+//! Any client can send anonymous requests, so their events never rotate the file and fill only a small share of it. The
+//! excess goes to a second file with a rotation of its own.
 
+use std::borrow::Cow;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +21,11 @@ use shoal_world::task::{TaskError, spawn_blocking};
 /// A crash of the node process loses the events of `max_wait`.
 pub const LIMITS: BatchLimits =
     BatchLimits { max_bytes: 16 << 20, batch_bytes: 256 << 10, max_wait: Duration::from_millis(200) };
+
+/// The events of anonymous requests take at most this fraction of the log file, for each start of the node.
+const ANONYMOUS_DIVISOR: u64 = 16;
+/// The file for their excess is rotated at this fraction of the log file's size.
+const EXCESS_DIVISOR: u64 = 4;
 
 /// The log file and its rotation.
 pub struct LogFile {
@@ -31,30 +41,90 @@ pub struct LogFile {
 /// Writes batches until the buffer is closed. A batch that cannot be written is dropped and counted.
 pub async fn run(file: Arc<LogFile>, buffer: Arc<EventBuffer>, disk: Arc<dyn Disk>) -> Result<(), TaskError> {
     let mut batch = Vec::new();
+    let mut anonymous_bytes = 0;
     while buffer.next_batch(&mut batch).await {
         let (file, buffer, disk) = (Arc::clone(&file), Arc::clone(&buffer), Arc::clone(&disk));
         let write = move || {
-            let mut rest = batch.as_slice();
-            if let Err(error) = file.append(&mut rest, &*disk) {
-                let path = file.path.as_deref().unwrap_or(Path::new("standard output"));
-                buffer.count_dropped(rest, format!("failed to write {}: {error}", path.display()));
-            }
-            batch
+            let (lines, excess) = file.divide(&batch, &buffer.take_anonymous_ranges(), &mut anonymous_bytes);
+            file.append_or_drop(&lines, &buffer, &*disk);
+            file.excess_file().append_or_drop(&excess, &buffer, &*disk);
+            (batch, anonymous_bytes)
         };
-        batch = spawn_blocking(write).await?;
+        (batch, anonymous_bytes) = spawn_blocking(write).await?;
     }
     Ok(())
 }
 
 impl LogFile {
+    /// Divides a batch into the lines for this file and those for [`Self::excess_file`].
+    ///
+    /// `anonymous_bytes` counts the events of anonymous requests in the current file.
+    fn divide<'a>(
+        &self,
+        batch: &'a [u8],
+        anonymous: &[Range<usize>],
+        anonymous_bytes: &mut u64,
+    ) -> (Cow<'a, [u8]>, Vec<u8>) {
+        let Some(length) = self.rotated_length() else { return (Cow::Borrowed(batch), Vec::new()) };
+        let others = batch.len() - anonymous.iter().map(ExactSizeIterator::len).sum::<usize>();
+        let mut end = length + others as u64;
+        if length == 0 || end > self.max_bytes {
+            *anonymous_bytes = 0;
+        }
+        if anonymous.is_empty() {
+            return (Cow::Borrowed(batch), Vec::new());
+        }
+        let mut lines = Vec::new();
+        let mut excess = Vec::new();
+        let mut copied = 0;
+        for range in anonymous {
+            lines.extend_from_slice(batch.get(copied..range.start).unwrap_or_default());
+            copied = range.end;
+            let event = batch.get(range.clone()).unwrap_or_default();
+            let size = event.len() as u64;
+            if *anonymous_bytes + size <= self.max_bytes / ANONYMOUS_DIVISOR && end + size <= self.max_bytes {
+                *anonymous_bytes += size;
+                end += size;
+                lines.extend_from_slice(event);
+            } else {
+                excess.extend_from_slice(event);
+            }
+        }
+        lines.extend_from_slice(batch.get(copied..).unwrap_or_default());
+        (Cow::Owned(lines), excess)
+    }
+
+    /// The size of the file; `None` if the sink is a stream, which is never rotated.
+    fn rotated_length(&self) -> Option<u64> {
+        let path = self.path.as_ref()?;
+        fs::metadata(path).map_or(Some(0), |metadata| (!is_stream(path, &metadata)).then_some(metadata.len()))
+    }
+
+    /// `PATH.anonymous`, for the events of anonymous requests that exceed their share of this file.
+    fn excess_file(&self) -> Self {
+        Self {
+            path: self.path.as_deref().map(|path| with_suffix(path, "anonymous")),
+            max_bytes: self.max_bytes / EXCESS_DIVISOR,
+            max_backups: self.max_backups.min(1),
+            // It must not be the reason that the log file has no space.
+            min_free_bytes: self.min_free_bytes.saturating_mul(2),
+        }
+    }
+
+    fn append_or_drop(&self, mut lines: &[u8], buffer: &EventBuffer, disk: &dyn Disk) {
+        if let Err(error) = self.append(&mut lines, disk) {
+            let path = self.path.as_deref().unwrap_or(Path::new("standard output"));
+            buffer.count_dropped(lines, format!("failed to write {}: {error}", path.display()));
+        }
+    }
+
     /// Appends whole lines, and advances `lines` past those that were written.
     fn append(&self, lines: &mut &[u8], disk: &dyn Disk) -> io::Result<()> {
         let Some(path) = &self.path else { return io::stdout().lock().write_all(lines) };
         while !lines.is_empty() {
             let mut file = open(path)?;
             let metadata = file.metadata()?;
-            // `/dev/stdout` can lead to a regular file, and rotation would rename the link for the whole host.
-            if !metadata.is_file() || (path.starts_with("/dev") && path.is_symlink()) {
+            if is_stream(path, &metadata) {
                 return file.write_all(lines);
             }
             if path.parent().and_then(|directory| disk.free(directory)).is_some_and(|free| free < self.min_free_bytes) {
@@ -79,14 +149,7 @@ impl LogFile {
 
     /// Renames `PATH` to `PATH.1`, `PATH.1` to `PATH.2`, and so on.
     fn rotate(&self, path: &Path) -> io::Result<()> {
-        let numbered = |number: u32| match number {
-            0 => path.to_owned(),
-            number => {
-                let mut name = path.as_os_str().to_owned();
-                name.push(format!(".{number}"));
-                PathBuf::from(name)
-            }
-        };
+        let numbered = |number: u32| if number == 0 { path.to_owned() } else { with_suffix(path, &number.to_string()) };
         // These exist if the limit was higher before.
         let mut excess = self.max_backups + 1;
         while fs::remove_file(numbered(excess)).is_ok() {
@@ -95,6 +158,17 @@ impl LogFile {
         ignore_missing(fs::remove_file(numbered(self.max_backups)))?;
         (0..self.max_backups).rev().try_for_each(|at| ignore_missing(fs::rename(numbered(at), numbered(at + 1))))
     }
+}
+
+/// `/dev/stdout` can lead to a regular file, and rotation would rename the link for the whole host.
+fn is_stream(path: &Path, metadata: &fs::Metadata) -> bool {
+    !metadata.is_file() || (path.starts_with("/dev") && path.is_symlink())
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{suffix}"));
+    name.into()
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -157,6 +231,19 @@ mod tests {
         assert_eq!(contents(directory), ["a5\n", "oversized\n", "a3\na4\n"]);
         append(&log_file(directory, 0), "a6\na7\n").unwrap();
         assert_eq!(contents(directory), ["a7\n"]);
+    }
+
+    #[tokio::test]
+    async fn audit_file_is_not_rotated_by_anonymous_events() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = Arc::new(LogFile { max_bytes: 64, ..log_file(directory.path(), 2) });
+        let buffer = Arc::new(EventBuffer::new("log", LIMITS));
+        buffer.push(b"first\n");
+        (0..1000).for_each(|number| buffer.push_anonymous(format!("{number:03}\n").as_bytes()));
+        buffer.push(b"last\n");
+        let ((), written) = tokio::join!(buffer.close(), run(file, Arc::clone(&buffer), Arc::new(RealDisk)));
+        written.unwrap();
+        assert_eq!(contents(directory.path()), ["first\n000\nlast\n", "997\n998\n999\n", "993\n994\n995\n996\n"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The bounded queue between requests and one audit sink.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,11 +33,19 @@ pub struct EventBuffer {
 #[derive(Debug, Default)]
 struct State {
     lines: Vec<u8>,
+    /// The events of anonymous requests in `lines`, and their total size.
+    anonymous: Vec<Range<usize>>,
+    anonymous_bytes: usize,
+    /// The same in the batch that the consumer took last.
+    taken_anonymous: Vec<Range<usize>>,
     dropped: u64,
     last_cause: String,
 }
 
 const FULL: &str = "the sink is too slow, and its buffer is full";
+const TOO_MANY_ANONYMOUS: &str = "there are too many anonymous requests; only their events are dropped";
+/// The events of anonymous requests have a budget of their own, which is this fraction of `max_bytes`.
+const ANONYMOUS_DIVISOR: usize = 8;
 
 impl EventBuffer {
     /// Creates an empty buffer.
@@ -53,13 +62,34 @@ impl EventBuffer {
 
     /// Appends a line that ends with a newline, or counts it as dropped. It never waits.
     pub fn push(&self, line: &[u8]) {
+        self.append(line, false);
+    }
+
+    /// Like [`Self::push`], for the event of a request without valid credentials. It takes no room from other events.
+    pub fn push_anonymous(&self, line: &[u8]) {
+        self.append(line, true);
+    }
+
+    fn append(&self, line: &[u8], is_anonymous: bool) {
         let mut state = self.state.lock();
         let before = state.lines.len();
         let after = before + line.len();
-        if after > self.limits.max_bytes {
+        let (used, limit, cause) = if is_anonymous {
+            (state.anonymous_bytes, self.limits.max_bytes / ANONYMOUS_DIVISOR, TOO_MANY_ANONYMOUS)
+        } else {
+            (before - state.anonymous_bytes, self.limits.max_bytes, FULL)
+        };
+        if used + line.len() > limit {
             state.dropped += 1;
-            FULL.clone_into(&mut state.last_cause);
+            // A flood must not hide the loss of other events.
+            if !is_anonymous || state.last_cause.is_empty() {
+                cause.clone_into(&mut state.last_cause);
+            }
             return;
+        }
+        if is_anonymous {
+            state.anonymous.push(before..after);
+            state.anonymous_bytes += line.len();
         }
         state.lines.extend_from_slice(line);
         drop(state);
@@ -86,7 +116,15 @@ impl EventBuffer {
 
     /// Swaps all waiting lines into the empty `batch`.
     pub fn take(&self, batch: &mut Vec<u8>) {
-        std::mem::swap(&mut self.state.lock().lines, batch);
+        let mut state = self.state.lock();
+        std::mem::swap(&mut state.lines, batch);
+        state.taken_anonymous = std::mem::take(&mut state.anonymous);
+        state.anonymous_bytes = 0;
+    }
+
+    /// The positions of the events of anonymous requests in the last batch, in ascending order.
+    pub fn take_anonymous_ranges(&self) -> Vec<Range<usize>> {
+        std::mem::take(&mut self.state.lock().taken_anonymous)
     }
 
     /// Counts the events in `lines`, which the sink failed to store.
@@ -165,6 +203,21 @@ mod tests {
         buffer.take(&mut batch);
         assert_eq!(batch, b"abc\nde\n");
         assert_eq!(buffer.dropped(), (2, FULL.to_owned()));
+    }
+
+    #[test]
+    fn audit_buffer_gives_anonymous_events_their_own_budget() {
+        let buffer = EventBuffer::new("log", BatchLimits { max_bytes: 32, ..LIMITS });
+        let other = format!("{}\n", "x".repeat(31));
+        for _ in 0..2 {
+            (0..100).for_each(|_| buffer.push_anonymous(b"a\n"));
+            buffer.push(other.as_bytes());
+            let mut batch = Vec::new();
+            buffer.take(&mut batch);
+            assert_eq!(batch, format!("a\na\n{other}").as_bytes());
+            assert_eq!(buffer.take_anonymous_ranges(), [0..2, 2..4]);
+        }
+        assert_eq!(buffer.dropped(), (196, TOO_MANY_ANONYMOUS.to_owned()));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::buffer::EventBuffer;
 use super::json;
-use super::record::{AuditRecord, Fields, ObjectName, Output};
+use super::record::{AuditRecord, Fields, ObjectName, Output, Sender};
 use crate::identity::Identity;
 use shoal_model::Timestamp;
 use shoal_policy::audit::{AuditAttributes, AuditLevel, AuditPolicy, AuditSelection, AuditStage, AuditTarget, redact};
@@ -64,6 +64,7 @@ pub struct SelectedRequest<'a> {
     user: Option<&'a Identity>,
     attributes: AuditAttributes<'a>,
     selection: AuditSelection,
+    sender: Sender,
 }
 
 impl AuditLog {
@@ -107,13 +108,16 @@ impl AuditLog {
             selection.level = AuditLevel::Metadata;
         }
         log.levels.get(selection.level as usize)?.fetch_add(1, Ordering::Relaxed);
-        (selection.level > AuditLevel::None).then_some(SelectedRequest { log, user, attributes, selection })
+        let sender = if user.is_none_or(Identity::is_anonymous) { Sender::Anonymous } else { Sender::Authenticated };
+        (selection.level > AuditLevel::None).then_some(SelectedRequest { log, user, attributes, selection, sender })
     }
 
     /// Begins the record of an operation that is not an HTTP request, as if it were a request for the non-resource `path`.
     pub fn begin_operation(&self, user: &Identity, verb: &str, path: &str, source_ips: &[IpAddr]) -> AuditRecord {
         let origin = RequestOrigin { source_ips, ..RequestOrigin::default() };
-        self.select(Some(user), verb, path, None).map(|selected| selected.begin(origin)).unwrap_or_default()
+        let Some(selected) = self.select(Some(user), verb, path, None) else { return AuditRecord::default() };
+        let sender = if user.is_anonymous() { Sender::Unverified } else { Sender::Authenticated };
+        SelectedRequest { sender, ..selected }.begin(origin)
     }
 
     /// The buffers of the sinks.
@@ -169,6 +173,7 @@ impl SelectedRequest<'_> {
             fixed: self.encode_fixed_fields(id, origin),
             object: attributes.target.map(|target| ObjectName { name: target.name.to_owned(), ..Default::default() }),
             has_credentials: redact::has_credentials(&attributes),
+            sender: self.sender,
             ..Fields::default()
         };
         AuditRecord::new(Arc::clone(&log.output), selection, received, fields)

@@ -59,7 +59,19 @@ pub(super) struct Fields {
     pub object: Option<ObjectName>,
     /// Error messages can quote the request's body, so they are left out if this is set.
     pub has_credentials: bool,
+    pub sender: Sender,
     pub later: LaterFields,
+}
+
+/// Decides the budget of a request's events.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Sender {
+    #[default]
+    Authenticated,
+    /// The request has no credentials, or they were rejected.
+    Anonymous,
+    /// The operation checks a credential itself, as a join does. It counts as anonymous unless it succeeds.
+    Unverified,
 }
 
 /// The end of `objectRef`, which a request's body completes.
@@ -244,10 +256,16 @@ impl Shared {
             let mut line = line.borrow_mut();
             line.clear();
             self.encode(stage, &mut line);
-            self.output.buffers.iter().for_each(|buffer| buffer.push(&line));
+            let push = if self.is_anonymous() { EventBuffer::push_anonymous } else { EventBuffer::push };
+            self.output.buffers.iter().for_each(|buffer| push(buffer, &line));
             line.clear();
             line.shrink_to(KEPT_LINE_BYTES);
         });
+    }
+
+    fn is_anonymous(&self) -> bool {
+        let fields = self.fields.lock();
+        fields.sender == Sender::Anonymous || (fields.sender == Sender::Unverified && fields.later.code != Some(200))
     }
 
     fn encode(&self, stage: AuditStage, out: &mut Vec<u8>) {
