@@ -2,3 +2,4 @@
 
 pub mod aggregation;
 pub mod defaults;
+pub mod pod_security;

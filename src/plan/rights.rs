@@ -2,6 +2,7 @@
 //! however many roles and bindings there are.
 
 pub mod controllers;
+pub mod delegation;
 pub mod table;
 
 use std::collections::BTreeSet;

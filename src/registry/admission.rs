@@ -17,10 +17,12 @@ mod authorization_webhook;
 pub mod bypass;
 mod chain;
 mod claim_status;
+mod cluster_access;
 mod cluster_settings;
 mod conversion_level;
 mod dashboard_ingress;
 mod default_class;
+mod delegated;
 mod device_access;
 mod ephemeral_containers;
 mod escalation;
@@ -36,6 +38,7 @@ mod limit_range;
 mod lookup;
 pub mod metrics;
 mod mountable_secrets;
+mod namespace_labels;
 mod node_certificates;
 mod node_restriction;
 mod node_taint;
@@ -70,6 +73,7 @@ pub use access_checks::ExpressionAuthorizer;
 pub use allocation::ServiceAddresses;
 pub use authorization_webhook::{AuthorizationWebhook, RemoteAuthorizer};
 pub use chain::{AdmissionChain, Normalize};
+pub(crate) use delegated::UNDO_FIELD_MANAGER;
 pub use external::{ExternalRequest, Matched};
 pub use guard::{CommitGuard, PendingCommit};
 pub use lifecycle::NamespaceLifecycle;
@@ -93,6 +97,7 @@ pub fn standard(
     let chain = AdmissionChain::default().with_cache(Arc::clone(&objects));
     let webhook = chain.authorization_webhook().clone();
     let signers = approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() };
+    let access = cluster_access::ClusterAccess { objects: Arc::clone(&objects), webhook: webhook.clone() };
     chain
         .with_plugin(node_restriction::NodeRestriction)
         .with_plugin(own_objects::OwnObjects)
@@ -119,6 +124,8 @@ pub fn standard(
         .with_plugin(limit_range::LimitRanger::new())
         .with_plugin(pod_resize::PodResizeValidator)
         .with_plugin(ephemeral_containers::EphemeralContainers)
+        .with_plugin(namespace_labels::ProtectNamespaceLabels(access.clone()))
+        .with_plugin(delegated::DelegatedNamespaces(access))
         .with_plugin(pod_security::PodSecurity::new(Arc::clone(&objects)))
         .with_plugin(annotation_level::AnnotationLevel)
         .with_plugin(conversion_level::ConversionLevel)

@@ -8,6 +8,8 @@ use shoal_kube::status::Cause;
 
 /// The prefix of the namespace labels and of the audit annotations.
 pub const LABEL_PREFIX: &str = "pod-security.kubernetes.io/";
+/// The label that selects the enforced level.
+pub const ENFORCE_LABEL: &str = "pod-security.kubernetes.io/enforce";
 
 /// The labels of one mode.
 #[derive(Clone, Copy)]
@@ -17,11 +19,8 @@ struct Mode {
     version: &'static str,
 }
 
-const ENFORCE: Mode = Mode {
-    name: "enforce",
-    level: "pod-security.kubernetes.io/enforce",
-    version: "pod-security.kubernetes.io/enforce-version",
-};
+const ENFORCE: Mode =
+    Mode { name: "enforce", level: ENFORCE_LABEL, version: "pod-security.kubernetes.io/enforce-version" };
 const AUDIT: Mode = Mode {
     name: "audit",
     level: "pod-security.kubernetes.io/audit",

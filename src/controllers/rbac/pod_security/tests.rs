@@ -1,0 +1,1 @@
+//! The entries and labels of delegated namespaces.
