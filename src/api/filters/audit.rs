@@ -15,10 +15,14 @@ use super::context::RequestContext;
 use crate::request::body::{self, Body};
 use crate::request::headers::header;
 use shoal_kube::status::Status;
+use shoal_procedure::undo::report::PREFIX as UNDO_PREFIX;
+use shoal_procedure::undo::resources::SECRETS;
 use shoal_registry::audit::{AuditLog, AuditRecord, AuditStage, AuditTarget, RequestOrigin, SelectedRequest};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// The verb of a request for the earlier values of a Secret. Policies that omit reads still select it.
+const REVEAL: &str = "reveal";
 /// Maximum number of addresses that are taken from `X-Forwarded-For`.
 const MAX_FORWARDED_ADDRESSES: usize = 16;
 /// A response of at most this many bytes is in memory, and counts as complete when it is handed to the connection.
@@ -88,6 +92,12 @@ fn select<'a>(log: &'a AuditLog, context: &'a RequestContext<'_>) -> Option<Sele
         return None;
     }
     let info = &context.info;
+    let reveal = revealed_secret(context);
+    if let Some(selected) =
+        reveal.and_then(|secret| log.select(context.sender.as_ref(), REVEAL, &info.path, Some(secret)))
+    {
+        return Some(selected);
+    }
     let target = info.resource.as_ref().map(|resource| AuditTarget {
         group: &resource.group,
         version: &resource.version,
@@ -97,6 +107,19 @@ fn select<'a>(log: &'a AuditLog, context: &'a RequestContext<'_>) -> Option<Sele
         name: resource.effective_name(),
     });
     log.select(context.sender.as_ref(), info.verb, &info.path, target)
+}
+
+/// The Secret whose earlier values the request asks for.
+fn revealed_secret<'a>(context: &'a RequestContext<'_>) -> Option<AuditTarget<'a>> {
+    let query = &context.head.query;
+    let is_history = context.info.path.strip_prefix(UNDO_PREFIX).is_some_and(|action| action.starts_with("history"));
+    (is_history && query.flag("reveal") && query.get("resource") == Some(SECRETS)).then(|| AuditTarget {
+        version: "v1",
+        resource: SECRETS,
+        namespace: query.get("namespace").unwrap_or_default(),
+        name: query.get("name").unwrap_or_default(),
+        ..AuditTarget::default()
+    })
 }
 
 fn origin<'a>(context: &'a RequestContext<'_>, source_ips: &'a [IpAddr]) -> RequestOrigin<'a> {

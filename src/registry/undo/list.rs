@@ -30,6 +30,12 @@ impl UndoSession<'_> {
     ) -> Result<HistoryList, Status> {
         self.catch_up(false).await?;
         let entries = self.readable_entries(resource, namespace, name).await?;
+        if reveal {
+            let of_earlier_namespace = entries.iter().find(|entry| self.scope_of(entry) != home(entry));
+            for entry in entries.first().into_iter().chain(of_earlier_namespace) {
+                self.authorize_earlier_values(entry).await?;
+            }
+        }
         entries.first().into_iter().for_each(|entry| self.audit_access("get", entry));
         let replica = self.replica();
         let mut list = self.empty_list();

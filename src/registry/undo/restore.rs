@@ -154,13 +154,12 @@ impl Restoration<'_> {
     /// For a dry run. Admission cannot check the members, because their namespace or definition may not exist yet.
     async fn authorize(&self, mut preview: Vec<MemberProgress>) -> Vec<MemberProgress> {
         for (member, progress) in self.group.members().iter().zip(&mut preview) {
-            let key = &member.entry.key;
             if let MemberProgress::Next(action) = *progress
                 && matches!(
                     action,
                     RestoreAction::Create | RestoreAction::CreateEmptyClaim | RestoreAction::RecoverData
                 )
-                && let Err(denial) = self.authorize_action(key, action).await
+                && let Err(denial) = self.authorize_action(&member.entry, action).await
             {
                 *progress = MemberProgress::Failed(denial.message);
             }
@@ -299,7 +298,7 @@ impl Restoration<'_> {
         target: ResourceRef<'_>,
         live: &Value,
     ) -> Result<(), Status> {
-        self.authorize_action(&member.entry.key, action).await?;
+        self.authorize_action(&member.entry, action).await?;
         let patch = match action {
             RestoreAction::RecoverData => {
                 body::recovery_patch(live, &member.trash_source(), self.choices.accept_data_loss)
@@ -318,7 +317,9 @@ impl Restoration<'_> {
     }
 
     /// Replacing the data of a claim needs the same permissions as replacing the claim.
-    async fn authorize_action(&self, key: &ObjectKey, action: RestoreAction) -> Result<(), Status> {
+    async fn authorize_action(&self, entry: &HistoryEntry, action: RestoreAction) -> Result<(), Status> {
+        let key = &entry.key;
+        self.session.authorize_earlier_values(entry).await?;
         if action == RestoreAction::RecoverData {
             self.session.authorize("delete", &key.resource, &key.namespace, &key.name).await?;
         }
@@ -332,6 +333,7 @@ impl Restoration<'_> {
         object: Value,
         dry_run: bool,
     ) -> Result<&'static str, Status> {
+        self.session.authorize_earlier_values(entry).await?;
         let uid = entry.restored_uid();
         let undoing = Undoing { revision: self.root.revision, uid: Some(&uid) };
         let write = |object| UndoWrite { target, body: UndoBody::Create(object), undoing, dry_run };

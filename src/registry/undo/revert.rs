@@ -27,6 +27,7 @@ impl UndoSession<'_> {
             let message = format!("cannot undo revision {} of {}: {obstacle}", entry.revision, entry.key);
             return Err(Status::bad_request(message));
         }
+        self.authorize_earlier_values(entry).await?;
         if entry.kind.is_deletion() {
             return Box::pin(restore::run(*self, entry, request)).await;
         }

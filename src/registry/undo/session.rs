@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::rows::{UndoReader, home};
 use crate::Registry;
+use crate::admission::UNDO_FIELD_MANAGER;
 use crate::audit::AuditRecord;
 use crate::authz::{ALL_FIELDS, Authorizer, Named, RequestAttributes};
 use crate::body_type::check_object;
@@ -17,9 +18,8 @@ use crate::write::pipeline::Pipeline;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_procedure::undo::entry::HistoryEntry;
-use shoal_procedure::undo::resources::NAMESPACES;
+use shoal_procedure::undo::resources::{NAMESPACES, SECRETS};
 
-const FIELD_MANAGER: &str = "shoal-undo";
 const VOLUME_CONTROLLER: &str = "persistentvolume-controller";
 const STATEFUL_SET_CONTROLLER: &str = "statefulset-controller";
 
@@ -124,6 +124,19 @@ impl<'a> UndoSession<'a> {
         Ok(entries)
     }
 
+    /// The earlier values of a Secret need `update`, whether they are shown or written back. `get` covers only the
+    /// current ones, because a password is replaced when a reader must lose it.
+    pub(super) async fn authorize_earlier_values(&self, entry: &HistoryEntry) -> Result<(), Status> {
+        if !entry.is(SECRETS) {
+            return Ok(());
+        }
+        let decision = self.authorize("update", SECRETS, self.scope_of(entry), &entry.key.name).await;
+        decision.map_err(|denial| {
+            let message = format!("{}; the earlier values of a Secret need the verb update", denial.message);
+            Status { message, ..denial }
+        })
+    }
+
     /// The namespace in which access to `entry` is authorized.
     pub(super) fn scope_of<'e>(&self, entry: &'e HistoryEntry) -> &'e str {
         if self.replica().has_same_namespace(entry) { home(entry) } else { "" }
@@ -194,7 +207,7 @@ impl<'a> UndoSession<'a> {
         let options = WriteOptions {
             dry_run,
             field_validation: FieldValidation::Ignore,
-            field_manager: FIELD_MANAGER.to_owned(),
+            field_manager: UNDO_FIELD_MANAGER.to_owned(),
             ..WriteOptions::default()
         };
         let pipeline = |target| Pipeline { undoing: Some(undoing), ..self.registry.pipeline(caller, target) };
