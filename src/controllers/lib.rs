@@ -109,6 +109,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(FlowSchemas),
         Box::new(admission_policy::AdmissionPolicyStatus),
         Box::new(AggregatedRoles),
+        Box::new(rbac::pod_security::DelegatedNamespaces),
         Box::new(OwnIngressClass),
         Box::new(IngressStatus),
         Box::new(networking::gateway::Gateways),
