@@ -110,6 +110,28 @@ async fn audit_records_rejected_and_unauthenticated_requests() {
 }
 
 #[tokio::test]
+async fn audit_budget_for_anonymous_requests_covers_all_that_prove_no_credential() {
+    let api = audited(DEFAULT_POLICY).await;
+    let log = api.service.registry.audit();
+    let is_anonymous = async || {
+        assert_eq!(api.audit_events().await.len(), 1);
+        !log.buffers()[0].take_anonymous_ranges().is_empty()
+    };
+    for (token, identity, expected) in
+        [(None, None, true), (Some("Bearer wrong"), None, true), (None, Some(Identity::new("jane", &[])), false)]
+    {
+        let request =
+            token.into_iter().fold(Request::post(MAPS), |request, token| request.header("authorization", token));
+        api.raw(request.body(body::empty()).unwrap(), identity).await;
+        assert_eq!(is_anonymous().await, expected, "{token:?}");
+    }
+    for (code, expected) in [(403, true), (200, false)] {
+        log.begin_operation(&Identity::anonymous(), "post", "/shoal/v1/join", &[]).set_outcome(code, None);
+        assert_eq!(is_anonymous().await, expected, "{code}");
+    }
+}
+
+#[tokio::test]
 async fn audit_record_of_a_watch_ends_with_its_body() {
     let api = audited(&format!("{HEAD}rules: [{{level: RequestResponse}}]")).await;
     let watch = api.watch(&format!("{MAPS}?watch=true")).await;
