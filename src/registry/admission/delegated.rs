@@ -14,7 +14,7 @@ use super::request::{AdmissionRequest, Operation, RequestOptions};
 use super::user_info::admission_user;
 use crate::errors::parse;
 use shoal_kube::Typed as _;
-use shoal_kube::json::{at, list, text};
+use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_model::{ObjectKey, ResourceId};
@@ -148,12 +148,15 @@ impl DelegatedNamespaces {
         if !request.creates(id::PODS) {
             return false;
         }
+        // A node creates only the mirror pods of its static pods.
+        if request.identity.is_agent() {
+            return true;
+        }
         let is_controller = request.identity.is_controller();
         // Only the test pod of an upgrade comes from a controller and has no owner.
         let Some(uid) = delegation::controller_uid(pod) else { return is_controller };
         let snapshot = self.0.objects.snapshot();
-        let workload = read_workload(request, pod);
-        if is_controller && workload.is_some_and(|(id, body)| config.delegated_violations(id, &body).is_some()) {
+        if is_controller && has_privileged_controller(config, request, pod) {
             return true;
         }
         // The privileges come from an operator, a mutating webhook or an earlier template.
@@ -186,11 +189,14 @@ fn read_config(snapshot: &Snapshot, request: &AdmissionRequest<'_>) -> Option<Po
     (!is_decided).then_some(config)
 }
 
-/// The built-in workload that controls `pod`.
-fn read_workload(request: &AdmissionRequest<'_>, pod: &Value) -> Option<(ResourceId, Value)> {
-    let owner = delegation::controller_reference(pod)?;
-    let resource = request.catalog.current().by_kind(text(owner, "/apiVersion"), text(owner, "/kind"))?.id;
-    Some((resource, read_stored(request, &ObjectKey::new(resource, request.namespace, text(owner, "/name")))?))
+/// Whether the controller of `object` is a built-in workload whose template has violations.
+fn has_privileged_controller(config: &PodSecurityConfig, request: &AdmissionRequest<'_>, object: &Value) -> bool {
+    let violations = delegation::controller_reference(object).and_then(|owner| {
+        let resource = request.catalog.current().by_kind(text(owner, "/apiVersion"), text(owner, "/kind"))?.id;
+        let workload = read_stored(request, &ObjectKey::new(resource, request.namespace, text(owner, "/name")))?;
+        config.delegated_violations(resource, &workload)
+    });
+    violations.is_some()
 }
 
 fn read_stored(request: &AdmissionRequest<'_>, key: &ObjectKey) -> Option<Value> {
@@ -218,13 +224,15 @@ fn is_administration(config: &PodSecurityConfig, request: &AdmissionRequest<'_>,
     let old = request.old.and_then(|old| template_of(request.resource.id, old));
     let is_exempt = old.is_some_and(|old| !config.check_delegated(old).is_empty());
     let is_undo = matches!(request.options, RequestOptions::Write(write) if write.field_manager == UNDO_FIELD_MANAGER);
-    let is_debugger = |container: &Value| text(container, "/name").starts_with(DEBUG_CONTAINER);
+    // `kubectl debug --copy-to --container` only makes an existing container interactive.
+    let is_debugger = |one: &Value| text(one, "/name").starts_with(DEBUG_CONTAINER) || is_true(one, "/tty");
     // An operator passes on the names and labels that users choose.
     let is_helper = request.creates(id::PODS)
         && request.identity.account_namespace().is_none()
         && (list(object, "/spec/containers").iter().any(is_debugger)
             || at(object, "/metadata/labels").get(IMPORT_LABEL).is_some());
-    is_exempt || is_undo || is_helper || request.subresource == Some("ephemeralcontainers")
+    let is_manual_run = request.creates(id::JOBS) && has_privileged_controller(config, request, object);
+    is_exempt || is_undo || is_manual_run || is_helper || request.subresource == Some("ephemeralcontainers")
 }
 
 fn reject(request: &AdmissionRequest<'_>, object: &Value, lead: &str, violations: &PodViolations) -> Status {
