@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, Role, RoleBinding, Subject};
 use serde_json::Value;
@@ -79,7 +80,7 @@ impl std::fmt::Display for ExemptPod {
 pub fn is_delegated(snapshot: &Snapshot, namespace: &str) -> bool {
     let mut bindings = snapshot.list(id::ROLE_BINDINGS, Some(namespace));
     is_labelled(snapshot, namespace)
-        || bindings.any(|binding| binding.view().is_ok_and(|binding| delegates(snapshot, namespace, &binding)))
+        || bindings.any(|one| one.view::<RoleBinding>().is_ok_and(|binding| delegates(snapshot, namespace, &binding)))
 }
 
 /// Whether `namespace` has the label [`DELEGATED`].
@@ -125,7 +126,7 @@ pub fn privileged_workloads(
     namespace: &str,
     violations: &dyn Fn(ResourceId, &Value) -> Option<String>,
 ) -> Vec<String> {
-    let mut found = BTreeMap::new();
+    let mut found: BTreeMap<&str, (&Arc<Object>, String)> = BTreeMap::new();
     for resource in WORKLOADS {
         for object in snapshot.list(resource, Some(namespace)).filter(|object| !object.is_ended_pod()) {
             let reasons = object.value().ok().and_then(|body| violations(resource, &body));
@@ -185,7 +186,7 @@ fn is_service_account(subject: &Subject) -> bool {
 fn writes_workloads(rule: &super::PolicyRule) -> bool {
     let name = rule.resource_names.iter().flatten().next().map_or("", String::as_str);
     let mut targets = WORKLOADS.into_iter().map(|resource| (resource, "")).chain([(id::PODS, "ephemeralcontainers")]);
-    targets.any(|(ResourceId { group, plural: resource, .. }, subresource)| {
+    targets.any(|(ResourceId { group, plural: resource }, subresource)| {
         let access = |verb| super::Access::Object { verb, group, resource, subresource, namespace: "", name };
         ["create", "update", "patch"].into_iter().any(|verb| super::covers(rule, access(verb)))
     })
