@@ -18,12 +18,13 @@ SOURCE is a .deb, .rpm or .tar.gz file, the URL of one, or a directory or base U
 the output of `make release` or `make dist`. A script that was published with its URL needs none.
 
 Downloads are verified against the SHA256SUMS file beside them. The script of a signed release
-contains the public key, and also requires a valid SHA256SUMS.minisig.
+contains the public key, and also requires a valid SHA256SUMS.minisig. It stores the key in the
+setting upgrade.public_keys, with which this script and `shoal upgrade` verify later releases.
 
 Options:
   --join HOST:PORT    Join the cluster of this node, instead of creating a new cluster
   --token-file FILE   File with the join token from `shoal token create`
-  --token TOKEN       The join token. Other users can see it; prefer --token-file or SHOAL_TOKEN
+  --token TOKEN       Avoid: other users can see the token. Use --token-file
   --format FORMAT     Package to take from a directory or base URL: deb, rpm or tar.gz
                       [default: the format of this host's package manager]
   --public-key KEY    Require a signature by this minisign key, given as text or as a file
@@ -94,12 +95,19 @@ checksums() {
   clean_lines "$work/SHA256SUMS" | sed 's/[[:space:]]\{1,\}\*\{0,1\}/ /'
 }
 
-# Sets `key` to the public key that must have signed SHA256SUMS, or to nothing.
-read_key() {
-  key=${public_key:-$release_key}
-  [ -n "$key" ] || return 0
-  [ ! -e "$public_key" ] || key=$(clean_lines "$public_key" | sed '/^untrusted comment:/d')
-  case ${#key}:$key in
+# print_settings [FILE...]: prints the node's configuration and these files, without comments.
+print_settings() {
+  sed 's/#.*//' "$units/etc/shoal/config.toml" "$units"/etc/shoal/config.d/*.toml "$units/etc/shoal/environment" "$@" \
+    2>/dev/null || true
+}
+
+# Sets `keys` to the public keys of which one must have signed SHA256SUMS, and `host_keys` to those that the node trusts.
+read_keys() {
+  host_keys=$(print_settings | tr -c 'A-Za-z0-9+/' '\n' | grep -xE 'RW[A-Za-z0-9+/]{54}' | tr '\n' ' ')
+  keys=${public_key:-${host_keys:-$release_key}}
+  [ -n "$public_key" ] || return 0
+  [ ! -e "$public_key" ] || keys=$(clean_lines "$public_key" | sed '/^untrusted comment:/d')
+  case ${#keys}:$keys in
     *:*[!A-Za-z0-9+/]*) ;;
     56:RW*) return 0 ;;
   esac
@@ -129,23 +137,45 @@ verify_with_openssl() (
   esac && verify_ed25519 message signature && verify_ed25519 comment comment-signature
 )
 
-# Copies SHA256SUMS to the work directory, and verifies its signature if there is a key.
-get_checksums() {
-  fetch "$base/SHA256SUMS" "$work/SHA256SUMS" 16
-  if [ -z "$key" ]; then
-    case $base in http*://*) echo "warning: without --public-key, only checksums are verified" >&2 ;; esac
-    return 0
-  fi
-  fetch "$base/SHA256SUMS.minisig" "$work/SHA256SUMS.minisig" 1 ||
-    fail "the signature of SHA256SUMS is missing; nothing was installed"
+# Succeeds if `key` has signed SHA256SUMS.
+is_signed() {
   if openssl pkeyutl -help 2>&1 | grep -q -e -rawin && openssl dgst -blake2b512 /dev/null >/dev/null 2>&1; then
     verify_with_openssl
   elif has minisign; then
     minisign -V -q -P "$key" -m "$work/SHA256SUMS"
   else
     fail "verifying the signature needs OpenSSL 3 or minisign; install the package openssl or minisign"
-  fi || fail "SHA256SUMS has no valid signature by the key $key; nothing was installed"
-  echo "SHA256SUMS is signed by $key"
+  fi
+}
+
+# Copies SHA256SUMS to the work directory. If there are keys, verifies its signature and sets `signer`.
+get_checksums() {
+  fetch "$base/SHA256SUMS" "$work/SHA256SUMS" 16
+  if [ -z "$keys" ]; then
+    case $base in http*://*) echo "warning: without --public-key, only checksums are verified" >&2 ;; esac
+    return 0
+  fi
+  fetch "$base/SHA256SUMS.minisig" "$work/SHA256SUMS.minisig" 1 ||
+    fail "the signature of SHA256SUMS is missing; nothing was installed"
+  for key in $keys; do
+    is_signed || continue
+    signer=$key
+    echo "SHA256SUMS is signed by $key"
+    return 0
+  done
+  fail "SHA256SUMS has no valid signature by the key ${keys% }; nothing was installed. To trust another key, pass --public-key"
+}
+
+# sets_public_keys FLAG...: succeeds if the host's configuration, these flags or their --config file have the setting.
+sets_public_keys() {
+  previous=''
+  for flag; do
+    echo "$flag"
+    case $previous:$flag in
+      --config:* | *:--config=*) file=${flag#--config=}; print_settings "$file" "${file%.*}".d/*.toml ;;
+    esac
+    previous=$flag
+  done | { cat; print_settings; } | grep -qi public_keys
 }
 
 # Sets `package` to a verified copy of the package in the work directory.
@@ -157,9 +187,9 @@ get_package() {
         *://*) get_checksums ;;
         *) [ -f "$source" ] || fail "$source does not exist"
            # A local file needs no checksum, and the SHA256SUMS beside it may be that of another download.
-           if [ -n "$public_key" ] || grep -qsF -- "$name" "$base/SHA256SUMS"; then
+           if [ -n "$public_key$host_keys" ] || grep -qsF -- "$name" "$base/SHA256SUMS"; then
              get_checksums
-           elif [ -n "$key" ]; then
+           elif [ -n "$keys" ]; then
              echo "warning: $name is not verified, because no SHA256SUMS beside it lists it" >&2
            fi ;;
       esac
@@ -253,7 +283,7 @@ check_options() {
 }
 
 main() {
-  source='' join='' token='' token_file='' format='' units='' public_key='' start=true
+  source='' join='' token='' token_file='' format='' units='' public_key='' signer='' start=true
   while [ $# -gt 0 ]; do
     option=$1
     shift
@@ -281,7 +311,7 @@ main() {
     esac
   done
   check_options
-  read_key
+  read_keys
 
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
@@ -291,6 +321,12 @@ main() {
   [ -z "$token_file" ] || set -- --token-file "$token_file" "$@"
   check_host "$@"
   install_package
+  # After the installation, because the configuration of a signed .deb or .rpm already has the key.
+  if [ -n "$signer" ] && ! sets_public_keys "$@"; then
+    set -- --set "upgrade.public_keys=$signer" "$@"
+  elif [ -n "$signer" ] && ! print_settings | grep -qF "$signer"; then
+    echo "warning: 'shoal upgrade' follows upgrade.public_keys, to which $signer was not added" >&2
+  fi
 
   [ -z "$token" ] || export SHOAL_TOKEN="$token"
   if [ -n "$units" ]; then

@@ -52,3 +52,18 @@ fn install_script_takes_the_newest_package_and_rejects_a_damaged_one() {
     let error = install(units.path(), &[&url]).unwrap_err();
     assert!(error.contains("does not match SHA256SUMS"), "{error}");
 }
+
+#[test]
+fn install_keeps_the_release_key_when_it_imports_a_configuration() {
+    const KEY: &str = "RWQf6LRCGA9i53mlYecO4IzT51TGPpvWucNSCh1CBM0QTaLn73Y7GFO3";
+    let directory = tempfile::tempdir().unwrap();
+    let keys_after = |flags: &str| {
+        shell(directory.path(), &format!("'{SHOAL}' install --units units -- {flags}")).unwrap();
+        shell(directory.path(), "grep public_keys units/etc/shoal/config.toml").unwrap()
+    };
+    fs::write(directory.path().join("silent.toml"), "name = \"a\"\n").unwrap();
+    fs::write(directory.path().join("explicit.toml"), "upgrade.public_keys = []\n").unwrap();
+    assert!(keys_after(&format!("--set upgrade.public_keys={KEY}")).contains(KEY));
+    assert!(keys_after("--config silent.toml").contains(KEY));
+    assert!(!keys_after("--config explicit.toml").contains(KEY));
+}

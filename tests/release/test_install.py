@@ -76,6 +76,31 @@ class InstallTest(SandboxTest):
         ):
             self.check(f"{SIGN} ../other", f"--public-key {key}", error)
 
+    def test_verified_key_is_stored_unless_the_setting_exists(self) -> None:
+        stored = 'grep -F -e "--set upgrade.public_keys=$(tail -n 1 key.pub)" ran'
+        self.check("", "", None)
+        self.succeed(stored)
+        self.succeed("echo 'upgrade.public_keys = []' >own.toml")
+        for change, arguments in (
+            ("rm SHA256SUMS*", "site/shoal_1.0.0_amd64.tar.gz"),
+            ("", "-- --set upgrade.public_keys="),
+            ("", "-- --config own.toml"),
+            ("mkdir -p ../units/etc/shoal/config.d; cp ../own.toml ../units/etc/shoal/config.d", ""),
+        ):
+            self.check(change, arguments, None)
+            self.succeed(f"! {stored}")
+
+    def test_stored_keys_verify_later_releases(self) -> None:
+        self.succeed("""
+            minisign -G -W -s third -p third.pub
+            mkdir -p units/etc/shoal
+            printf '# %s\\n[upgrade]\\npublic_keys = ["%s",\\n"%s"]\\n' $(tail -qn 1 key.pub third.pub other.pub) \\
+                >units/etc/shoal/config.toml""")
+        self.check(f"{SIGN} ../other", "", None)
+        self.check("", "", INVALID)
+        self.check("", "--public-key key.pub", None)
+        self.check("rm SHA256SUMS*", "site/shoal_1.0.0_amd64.tar.gz", "failed to fetch")
+
     def test_invalid_flag_ends_the_script_before_it_installs(self) -> None:
         # The real binary would install itself on this host if the script went on.
         self.write_script(

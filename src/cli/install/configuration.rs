@@ -19,6 +19,7 @@ use shoal_actors::settings::{NodeSettings, Secret};
 /// Stands in for a configuration file that does not exist, so that the host's file is not read instead.
 pub const EMPTY_FILE: &str = "/dev/null";
 const TOKEN_FILE: &str = "token_file";
+const PUBLIC_KEYS: &str = "upgrade.public_keys";
 const HEADER: &str = "# Settings of the Shoal node. `shoal config show` lists all settings and their values.\n";
 
 /// The flags of one `shoal up` command line, with absolute paths.
@@ -136,6 +137,9 @@ pub fn plan(flags: &[String], unit: Option<&str>, layout: &InstallLayout) -> Res
         Some(file) => import(file, &request.base)?,
         None => (read(&installed)?, mode_of(&installed)),
     };
+    if imported.is_some() {
+        keep_public_keys(&mut document, &installed)?;
+    }
     for (key, value) in request.settings.iter().filter(|(key, _)| key != TOKEN_FILE) {
         document.set(key, value)?;
     }
@@ -224,6 +228,16 @@ fn import(file: &Path, base: &Path) -> Result<(ConfigDocument, u32), Failure> {
         }
     }
     Ok((document, mode))
+}
+
+/// An imported file that does not mention the keys must not turn off the verification of upgrades.
+fn keep_public_keys(imported: &mut ConfigDocument, installed: &Path) -> Result<(), Failure> {
+    let keys_of = |document: &ConfigDocument| document.entries().into_iter().find(|(key, _)| key == PUBLIC_KEYS);
+    // The import may be the repair of a file that cannot be parsed.
+    match read(installed).ok().as_ref().and_then(keys_of) {
+        Some((key, value)) if keys_of(imported).is_none() => imported.set(&key, &value),
+        _ => Ok(()),
+    }
 }
 
 fn read(path: &Path) -> Result<ConfigDocument, Failure> {

@@ -17,6 +17,8 @@ use reqwest::{StatusCode, Url};
 use super::binary::{LocalBinary, check_sha256, open_regular, path_of, public_key};
 use crate::arguments::cluster::UpgradeFlags;
 use crate::failure::Failure;
+use crate::settings::{Settings, Sources};
+use crate::up;
 use shoal_actors::upgrade::verify;
 use shoal_model::CollectTree as _;
 use shoal_procedure::upgrade::operation::{Checksum, MAX_BINARY_BYTES, MAX_SIGNATURE_BYTES};
@@ -85,13 +87,17 @@ impl fmt::Display for FolderLocation {
 }
 
 impl<'a> ReleaseFolder<'a> {
-    /// Reads `SHA256SUMS`, and checks it against `--sha256` and `--public-key`.
+    /// Reads `SHA256SUMS`, and checks it against `--sha256` and `--public-key`, or else against this host's keys.
     pub async fn open(location: &'a FolderLocation, flags: &UpgradeFlags) -> Result<Self, Failure> {
-        let key = flags.public_key.as_deref().map(public_key).transpose()?;
+        let (keys, origin) = match flags.public_key.as_deref() {
+            Some(key) => (vec![public_key(key)?], "--public-key"),
+            None if flags.sha256.is_some() => (Vec::new(), ""),
+            None => (host_keys(), "this host's `upgrade.public_keys`"),
+        };
         if flags.signature.is_some() {
             return Err(Failure::usage("--signature applies only to a binary; a release folder has its own"));
         }
-        if location.is_unauthenticated() && key.is_none() && flags.sha256.is_none() {
+        if location.is_unauthenticated() && keys.is_empty() && flags.sha256.is_none() {
             return Err(Failure::usage(
                 "plain HTTP does not protect the download; use HTTPS, or pass --public-key, or --sha256 with the \
                  checksum of SHA256SUMS",
@@ -100,9 +106,10 @@ impl<'a> ReleaseFolder<'a> {
         let sums = location.fetch(SUMS, MAX_SUMS_BYTES).await?;
         let path = path_of(&sums);
         check_sha256(&verify::checksum(&path)?, flags.sha256.as_ref()).map_err(|failure| failure.context(SUMS))?;
-        if let Some(key) = key {
-            let signature = location.fetch(SUMS_SIGNATURE, MAX_SIGNATURE_BYTES as u64).await?;
-            verify::check_signature(&path, &text_of(&signature)?, &[key], "--public-key")
+        if !keys.is_empty() {
+            let signature = location.fetch(SUMS_SIGNATURE, MAX_SIGNATURE_BYTES as u64).await;
+            let signature = signature.map_err(|failure| failure.context(&format!("{origin} requires a signature")))?;
+            verify::check_signature(&path, &text_of(&signature)?, &keys, origin)
                 .map_err(|error| Failure::from(error).context(SUMS))?;
         }
         let checksums = parse_checksums(&text_of(&sums)?);
@@ -168,6 +175,13 @@ impl<'a> ReleaseFolder<'a> {
     fn stem(&self, architecture: &str) -> String {
         format!("shoal_{}_{architecture}", self.version)
     }
+}
+
+/// The keys of the node on this host. Each node checks the signature of the binary itself, so a client that has no readable
+/// configuration needs none. The signature of `SHA256SUMS` also covers the version and the archive around the binary.
+fn host_keys() -> Vec<String> {
+    let sources = Sources { environment: up::environment(), ..Sources::default() };
+    Settings::load(&sources).map(|settings| settings.node.upgrade.public_keys).unwrap_or_default()
 }
 
 async fn download(folder: &Url, name: &str, max_bytes: u64) -> Result<File, Failure> {
