@@ -30,7 +30,10 @@ pub fn run(flags: &TokenFlags) -> Result<ExitCode, Failure> {
     client::run(async {
         let session = Session::open(&flags.client).await?;
         match &flags.command {
-            TokenCommand::Create { ttl, uses, output } => create(&session, *ttl, *uses, output.as_deref()).await?,
+            TokenCommand::Create { ttl, uses, control, output } => {
+                let created = request(&session, *ttl, *uses, *control).await?;
+                deliver(&created, output.as_deref())?;
+            }
             TokenCommand::List(output) if output.is_json() => std::println!("{:#}", session.get(PATH, JSON).await?),
             TokenCommand::List(_) => {
                 let tokens = session.get(PATH, JSON).await?;
@@ -51,16 +54,24 @@ pub fn run(flags: &TokenFlags) -> Result<ExitCode, Failure> {
 /// # Errors
 /// Where the cluster refuses.
 pub async fn make(session: &Session, ttl: Duration, uses: Option<u32>) -> Result<String, Failure> {
+    Ok(text(&request(session, ttl, uses, false).await?, "/token"))
+}
+
+async fn request(session: &Session, ttl: Duration, uses: Option<u32>, control: bool) -> Result<Value, Failure> {
     let mut wanted = json!({ "ttl_seconds": ttl.as_secs() });
     if let (Some(uses), Some(wanted)) = (uses, wanted.as_object_mut()) {
         wanted.insert("uses".into(), uses.into());
     }
-    let made = session.write(Method::POST, PATH, JSON, &wanted).await?;
-    Ok(text(&made, "/token"))
+    // An older server rejects the field.
+    if let Some(wanted) = wanted.as_object_mut().filter(|_| control) {
+        wanted.insert("control".into(), true.into());
+    }
+    session.write(Method::POST, PATH, JSON, &wanted).await
 }
 
-async fn create(session: &Session, ttl: Duration, uses: Option<u32>, output: Option<&Path>) -> Result<(), Failure> {
-    let token = make(session, ttl, uses).await?;
+/// Prints a new token, or writes it to `output`.
+fn deliver(created: &Value, output: Option<&Path>) -> Result<(), Failure> {
+    let token = text(created, "/token");
     match output {
         Some(path) => {
             let failed = |error| Failure::new(format!("failed to write the token to {}: {error}", path.display()));
@@ -69,12 +80,25 @@ async fn create(session: &Session, ttl: Duration, uses: Option<u32>, output: Opt
         }
         None => println!("{token}"),
     }
+    if is_worker_only(created) {
+        eprintln!(
+            "note: the token lasts more than a day, so it admits only workers that are never promoted; see --control"
+        );
+    }
     // Only for people: scripts take the one line.
     if std::io::stderr().is_terminal() && std::io::stdout().is_terminal() {
-        let flag = if output.is_some() { "--token-file FILE" } else { "--token TOKEN" };
-        eprintln!("to add a node, run on it: sudo shoal up --join MEMBER-ADDRESS:6443 {flag}");
+        let step = if output.is_some() {
+            "copy the file to it with `scp -p`"
+        } else {
+            "save the token there in a file with mode 0600"
+        };
+        eprintln!("to add a node, {step}, and run: sudo shoal up --join MEMBER-ADDRESS:6443 --token-file FILE");
     }
     Ok(())
+}
+
+fn is_worker_only(token: &Value) -> bool {
+    token.get("workerOnly") == Some(&Value::Bool(true))
 }
 
 /// Writes a file that only its owner can read, as `--token-file` requires.
@@ -98,9 +122,10 @@ fn listed(tokens: &Value, now: Timestamp) -> String {
             Some(end) => format!("in {}", human_duration((end.0 - now.0) / 1_000_000)),
             None => end,
         };
-        vec![text(token, "/id"), left, end]
+        let admits = if is_worker_only(token) { "workers" } else { "any role" };
+        vec![text(token, "/id"), left, end, admits.to_owned()]
     });
-    let mut table = ObjectTable::plain(&["id", "uses left", "expires"], rows.collect());
+    let mut table = ObjectTable::plain(&["id", "uses left", "expires", "admits"], rows.collect());
     table.render(false)
 }
 
@@ -157,9 +182,9 @@ mod tests {
         let now = Timestamp::parse("2026-11-20T08:00:00Z").unwrap();
         let tokens = json!({ "items": [
             { "id": "ab", "usesLeft": 2, "expires": "2026-11-20T09:30:00Z" },
-            { "id": "cd", "usesLeft": null, "expires": "2026-11-20T07:00:00Z" },
+            { "id": "cd", "usesLeft": null, "expires": "2026-11-20T07:00:00Z", "workerOnly": true },
         ] });
-        let expect = "ID   USES LEFT   EXPIRES\nab   2           in 90m\ncd   any         expired\n";
+        let expect = "ID   USES LEFT   EXPIRES   ADMITS\nab   2           in 90m    any role\ncd   any         expired   workers\n";
         assert_eq!(listed(&tokens, now), expect);
     }
 

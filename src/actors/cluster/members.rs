@@ -212,7 +212,7 @@ impl ClusterAdmin for Members {
         Ok(done)
     }
 
-    async fn create_token(&self, ttl: Duration, uses: Option<u32>) -> Result<Value, Status> {
+    async fn create_token(&self, ttl: Duration, uses: Option<u32>, control: bool) -> Result<Value, Status> {
         if self.tidy().await? >= MAX_TOKENS {
             return Err(Status::new(
                 Reason::Conflict,
@@ -220,12 +220,16 @@ impl ClusterAdmin for Members {
             ));
         }
         let token = JoinToken::generate(&mut self.world.entropy.fork(), self.live.bundle().signing());
-        let record = TokenRecord::new(&token, self.world.clock.now(), ttl, uses);
+        let new_record = if control { TokenRecord::for_control } else { TokenRecord::new };
+        let record = new_record(&token, self.world.clock.now(), ttl, uses);
         let mut entries = record.to_secret_data();
         entries.insert(TOKEN_AUTHORITY.into(), token.fingerprint.to_string());
         let expires = self.tokens_end()?.map_or(record.expires, |end| end.min(record.expires));
         self.cluster_config.create_secret(&record.secret_name(), TOKEN_TYPE, &entries).await?;
-        Ok(json!({ "token": token.to_string(), "id": record.id, "expires": expires.rfc3339() }))
+        Ok(json!({
+            "token": token.to_string(), "id": record.id, "expires": expires.rfc3339(),
+            "workerOnly": record.is_worker_only,
+        }))
     }
 
     async fn tokens(&self) -> Result<Value, Status> {
@@ -241,7 +245,7 @@ impl ClusterAdmin for Members {
             let expires = tokens_end.map_or(record.expires, |end| end.min(record.expires));
             items.push(json!({
                 "id": record.id, "created": record.created.rfc3339(), "expires": expires.rfc3339(),
-                "usesLeft": record.uses_left,
+                "usesLeft": record.uses_left, "workerOnly": record.is_worker_only,
             }));
         }
         Ok(json!({ "items": items }))

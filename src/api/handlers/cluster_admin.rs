@@ -104,11 +104,12 @@ pub trait ClusterAdmin: Send + Sync + 'static {
     /// and if the remaining voters have no live majority.
     async fn leave(&self, name: &str) -> Result<Value, Status>;
 
-    /// Makes a token that lets nodes in: `{"token", "id", "expires"}`. `uses` is `None` for any number.
-    async fn create_token(&self, ttl: Duration, uses: Option<u32>) -> Result<Value, Status>;
+    /// Makes a token that lets nodes in: `{"token", "id", "expires", "workerOnly"}`. `uses` is `None` for any number.
+    /// A token of more than a day admits only workers, unless `control` is set.
+    async fn create_token(&self, ttl: Duration, uses: Option<u32>, control: bool) -> Result<Value, Status>;
 
-    /// The tokens, without their secrets: `{"items": [{"id", "created", "expires", "usesLeft"}]}`; `usesLeft` is null
-    /// where uses are not counted.
+    /// The tokens, without their secrets: `{"items": [{"id", "created", "expires", "usesLeft", "workerOnly"}]}`;
+    /// `usesLeft` is null where uses are not counted.
     async fn tokens(&self) -> Result<Value, Status>;
 
     /// Ends a token. 404 where there is none.
@@ -305,8 +306,8 @@ async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result
             cluster.revoke_token(&id).await
         }
         Ask::CreateToken => {
-            let (ttl, uses) = token_request(body).await?;
-            cluster.create_token(ttl, uses).await
+            let (ttl, uses, control) = token_request(body).await?;
+            cluster.create_token(ttl, uses, control).await
         }
     }
 }

@@ -32,7 +32,7 @@ pub fn check(settings: &mut Settings, flag: Option<String>, environment: &[(Stri
         )),
         (None, false) => Err(Failure::usage(format!(
             "joining through {} requires a token; run `shoal token create` on a node of that cluster, and pass the token \
-             with --token-file, --token or the variable {TOKEN_VARIABLE}",
+             with --token-file or the variable {TOKEN_VARIABLE}",
             join.join(", ")
         ))),
         _ => {

@@ -33,7 +33,7 @@ pub struct MembersFlags {
 /// Flags of `shoal token`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  shoal token create --ttl 1h --uses 2 --output token\n  shoal token list\n  shoal token revoke 3k9x2f"
+    after_help = "Examples:\n  shoal token create --ttl 1h --uses 2 --output token\n  shoal token create --ttl 90d --output worker-token\n  shoal token list\n  shoal token revoke 3k9x2f"
 )]
 pub struct TokenFlags {
     /// How to reach the API
@@ -49,12 +49,15 @@ pub struct TokenFlags {
 pub enum TokenCommand {
     /// Create a join token and print it
     Create {
-        /// Lifetime of the token, such as 90m, 24h or 7d
+        /// Lifetime of the token, such as 90m, 24h or 7d. Above 24h, it admits only workers that are never promoted
         #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = lifetime)]
         ttl: Duration,
         /// Maximum number of nodes that can join with it [default: unlimited]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
         uses: Option<u32>,
+        /// Let nodes become voters or standbys even if the token lasts more than a day. Such nodes can get the CA key and every Secret
+        #[arg(long)]
+        control: bool,
         /// Write the token to this file, with mode 0600, instead of printing it
         #[arg(short, long, value_name = "FILE", value_parser = output_file)]
         output: Option<PathBuf>,

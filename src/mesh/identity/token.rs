@@ -21,6 +21,8 @@ use shoal_model::Timestamp;
 pub const SECRET_NAME_PREFIX: &str = "shoal-join-";
 /// Longest life of a token.
 pub const MAX_TOKEN_LIFETIME: Duration = Duration::from_hours(24 * 365);
+/// A token that lasts longer admits only workers, unless its creator asks for more.
+pub const MAX_DEFAULT_CONTROL_LIFETIME: Duration = Duration::from_hours(24);
 
 const FORM: &str = "shoal1";
 /// No `i`, `l`, `o`, `u` (Crockford's base 32): nothing to mistake, and lower case, so that an id can name an object.
@@ -166,7 +168,7 @@ impl Presented {
 pub struct TokenRecord {
     /// Public name.
     pub id: String,
-    /// SHA-256 of the secret.
+    /// SHA-256 of the secret, with a prefix if `is_worker_only`.
     pub secret_sha256: Fingerprint,
     /// Until when it lets in.
     pub expires: Timestamp,
@@ -174,17 +176,31 @@ pub struct TokenRecord {
     pub uses_left: Option<u32>,
     /// When it was made.
     pub created: Timestamp,
+    /// Whether its nodes are workers that are never promoted.
+    pub is_worker_only: bool,
 }
 
 impl TokenRecord {
-    /// The record of a new token that lives `lifetime` (at most [`MAX_TOKEN_LIFETIME`]).
+    /// The record of a new token that lives `lifetime` (at most [`MAX_TOKEN_LIFETIME`]). Above
+    /// [`MAX_DEFAULT_CONTROL_LIFETIME`], it admits only workers.
     pub fn new(token: &JoinToken, now: Timestamp, lifetime: Duration, uses: Option<u32>) -> Self {
+        let is_worker_only = lifetime > MAX_DEFAULT_CONTROL_LIFETIME;
         Self {
             id: token.id.clone(),
-            secret_sha256: hashed(&token.secret),
+            secret_sha256: hashed(&token.secret, is_worker_only),
             expires: now + lifetime.min(MAX_TOKEN_LIFETIME),
             uses_left: uses,
             created: now,
+            is_worker_only,
+        }
+    }
+
+    /// Like [`Self::new`], for a token whose nodes may become replicas whatever its lifetime.
+    pub fn for_control(token: &JoinToken, now: Timestamp, lifetime: Duration, uses: Option<u32>) -> Self {
+        Self {
+            secret_sha256: hashed(&token.secret, false),
+            is_worker_only: false,
+            ..Self::new(token, now, lifetime, uses)
         }
     }
 
@@ -202,6 +218,7 @@ impl TokenRecord {
             ("created".to_owned(), self.created.rfc3339_micro()),
         ]);
         data.extend(self.uses_left.map(|uses| ("uses-left".to_owned(), uses.to_string())));
+        data.extend(self.is_worker_only.then(|| ("worker-only".to_owned(), true.to_string())));
         data
     }
 
@@ -213,12 +230,14 @@ impl TokenRecord {
         let field = |name: &'static str| data.get(name).ok_or(MalformedRecord(name));
         let time = |name| Timestamp::parse(field(name)?).ok_or(MalformedRecord(name));
         let uses = data.get("uses-left").map(|text| text.parse().map_err(|_| MalformedRecord("uses-left")));
+        let is_worker_only = data.get("worker-only").map_or(Ok(false), |text| text.parse());
         Ok(Self {
             id: spelt(field("id")?, ID_LETTERS).ok_or(MalformedRecord("id"))?,
             secret_sha256: field("secret-sha256")?.parse().map_err(|_| MalformedRecord("secret-sha256"))?,
             expires: time("expires")?,
             uses_left: uses.transpose()?,
             created: time("created")?,
+            is_worker_only: is_worker_only.map_err(|_| MalformedRecord("worker-only"))?,
         })
     }
 
@@ -236,9 +255,10 @@ pub fn admit(record: Option<&TokenRecord>, presented: &Presented, now: Timestamp
     let nobody = Fingerprint([0; 32]);
     let known = record.filter(|record| record.id == presented.id);
     let stored = known.map_or(nobody, |record| record.secret_sha256);
+    let shown = hashed(&presented.secret, known.is_some_and(|record| record.is_worker_only));
     // A secret of 160 bits needs no slow hash. The comparison is of hashes and in constant time.
     #[allow(deprecated, reason = "the module keeps only this function for comparing in constant time")]
-    let right = ring::constant_time::verify_slices_are_equal(&hashed(&presented.secret).0, &stored.0).is_ok();
+    let right = ring::constant_time::verify_slices_are_equal(&shown.0, &stored.0).is_ok();
     let record = known.ok_or(TokenError::Unknown)?;
     if !right {
         return Err(TokenError::WrongSecret);
@@ -274,8 +294,10 @@ fn letters(rng: &mut dyn RngCore, count: usize) -> String {
     bytes.iter().filter_map(|byte| ALPHABET.get(usize::from(byte % 32))).map(|letter| char::from(*letter)).collect()
 }
 
-fn hashed(secret: &str) -> Fingerprint {
-    Fingerprint(digest(&SHA256, secret.as_bytes()).as_ref().try_into().unwrap_or_default())
+/// An older leader would ignore that a token is only for workers. The prefix makes it reject such a token instead.
+fn hashed(secret: &str, is_worker_only: bool) -> Fingerprint {
+    let prefix = if is_worker_only { "worker-only:" } else { "" };
+    Fingerprint(digest(&SHA256, format!("{prefix}{secret}").as_bytes()).as_ref().try_into().unwrap_or_default())
 }
 
 #[cfg(test)]

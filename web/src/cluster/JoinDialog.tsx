@@ -11,7 +11,7 @@ const TOKENS = "/shoal/v1/tokens";
 const LIFETIMES = [
   { value: "3600", label: "1 hour" },
   { value: "86400", label: "1 day" },
-  { value: "604800", label: "7 days" },
+  { value: "604800", label: "7 days (workers only)" },
 ];
 const USES = [
   { value: "1", label: "One node" },
@@ -23,6 +23,8 @@ interface JoinToken {
   expires: string;
   /** Null if the uses are not limited. */
   usesLeft?: number | null;
+  /** Whether its nodes are workers that are never promoted. */
+  workerOnly?: boolean;
 }
 
 export function JoinDialog({ onClose }: { onClose: () => void }): VNode {
@@ -47,8 +49,12 @@ export function JoinDialog({ onClose }: { onClose: () => void }): VNode {
           <p>Copy the shoal binary to the new host, and run this command there:</p>
           <div class="cluster-command">
             <Async value={members}>
-              {({ items }) => <CopyText block text={joinCommand(created.token, items)} label="Copy the join command" />}
+              {({ items }) => <CopyText block text={joinCommand(items)} label="Copy the join command" />}
             </Async>
+          </div>
+          <p>When it asks for the token, paste this one and press Enter:</p>
+          <div class="cluster-command">
+            <CopyText block text={created.token} label="Copy the token" />
           </div>
           <p class="muted">
             The token is a secret and is shown only once. It expires on {formatTime(created.expires)}.
@@ -56,7 +62,10 @@ export function JoinDialog({ onClose }: { onClose: () => void }): VNode {
         </>
       ) : (
         <>
-          <p>A new node needs a join token and the address of a member. The cluster chooses its role.</p>
+          <p>
+            A new node needs a join token and the address of a member. The cluster chooses its role, but a token that
+            lasts more than a day admits only workers that are never promoted.
+          </p>
           <div class="row">
             <Select label="The token is valid for" options={LIFETIMES} value={lifetime} onChange={setLifetime} />
             <Select label="It admits" options={USES} value={uses} onChange={setUses} />
@@ -91,6 +100,7 @@ function Tokens({ createdId, onRevoked }: { createdId?: string; onRevoked: (id: 
   const columns: Column<JoinToken>[] = [
     { header: "Valid token", cell: ({ id }) => <span class="mono">{id}</span> },
     { header: "Uses left", cell: ({ usesLeft }) => usesLeft ?? "Any" },
+    { header: "Admits", cell: ({ workerOnly }) => (workerOnly ? "Workers" : "Any role") },
     { header: "Expires", cell: ({ expires }) => <Age time={expires} /> },
     { header: "", align: "right", cell: revokeButton },
   ];

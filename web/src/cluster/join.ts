@@ -9,8 +9,8 @@ function quote(word: string): string {
   return /^[\w.,:=+/-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
 }
 
-/** The token goes into a file, because other users of the host can read a process's arguments. */
-export function joinCommand(token: string, members: readonly Pick<Member, "state" | "role" | "addresses">[]): string {
+/** The command asks for the token, which must be neither in the process list nor in the shell's history. */
+export function joinCommand(members: readonly Pick<Member, "state" | "role" | "addresses">[]): string {
   const seeds = members
     .filter(({ state }) => state === "alive")
     .sort((left, right) => Number(right.role === "voter") - Number(left.role === "voter"))
@@ -18,7 +18,7 @@ export function joinCommand(token: string, members: readonly Pick<Member, "state
     .filter((address) => /^[\w.:%[\]-]+$/.test(address))
     .slice(0, MAX_SEEDS);
   return [
-    `(umask 077; echo ${quote(token)} > ${TOKEN_FILE}) &&`,
+    `(umask 077; echo 'Paste the token:'; head -n 1 > ${TOKEN_FILE}) &&`,
     `sudo shoal install --now -- --join ${quote(seeds.join(","))} --token-file ${TOKEN_FILE}`,
   ].join("\n");
 }

@@ -142,8 +142,10 @@ test("an administrator sees the actors, creates a join token and downloads a bac
   await page.getByRole("button", { name: "Add node" }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByRole("button", { name: "Create join command" }).click();
-  await expect(dialog.locator("code")).toContainText("--join 192.0.2.1:6443,192.0.2.2:6443,192.0.2.3:6443");
-  const id = /shoal1\.[^.]+\.([^.]+)/.exec(await dialog.locator("code").innerText())?.[1] ?? "no token";
+  const command = dialog.locator("code").first();
+  await expect(command).toContainText("--join 192.0.2.1:6443,192.0.2.2:6443,192.0.2.3:6443");
+  await expect(command).not.toContainText("shoal1.");
+  const id = /shoal1\.[^.]+\.([^.]+)/.exec(await dialog.locator("code").last().innerText())?.[1] ?? "no token";
   expect(await cluster.shoal(["token", "list"])).toContain(id);
   await dialog.getByRole("row", { name: id }).getByRole("button", { name: "Revoke" }).click();
   await dialog.getByRole("button", { name: "Confirm revocation" }).click();

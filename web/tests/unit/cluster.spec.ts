@@ -237,7 +237,7 @@ test("the actor tree sums restarts and filters leaves", () => {
 });
 
 test("the join command names live voters first and is safe to paste", () => {
-  const command = joinCommand("shoal1.a.b", [
+  const command = joinCommand([
     { state: "alive", role: "worker", addresses: ["[fd00::4]:6443"] },
     { state: "dead", role: "voter", addresses: ["10.0.0.1:6443"] },
     { state: "alive", role: "voter", addresses: ["10.0.0.2:6443"] },

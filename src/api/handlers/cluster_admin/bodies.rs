@@ -7,6 +7,7 @@ use serde::Deserialize;
 pub(super) struct TokenRequest {
     pub ttl_seconds: Option<u64>,
     pub uses: Option<u32>,
+    pub control: bool,
 }
 
 #[derive(Default, Deserialize)]

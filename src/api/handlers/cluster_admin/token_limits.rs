@@ -13,8 +13,8 @@ pub const DEFAULT_TOKEN_TTL: Duration = Duration::from_hours(24);
 /// Most uses of a token that may be counted.
 pub const MAX_TOKEN_USES: u32 = 100_000;
 
-/// Lifetime and uses that a body asks for; an empty body asks for the defaults.
-pub(super) async fn token_request(body: Body) -> Result<(Duration, Option<u32>), Status> {
+/// The lifetime, the uses and the field `control` of a body; an empty body asks for the defaults.
+pub(super) async fn token_request(body: Body) -> Result<(Duration, Option<u32>, bool), Status> {
     let request: TokenRequest = read(body).await?;
     let ttl = request.ttl_seconds.map_or(DEFAULT_TOKEN_TTL, Duration::from_secs);
     if ttl.is_zero() || ttl > MAX_TOKEN_TTL {
@@ -24,5 +24,5 @@ pub(super) async fn token_request(body: Body) -> Result<(Duration, Option<u32>),
     if request.uses.is_some_and(|uses| uses == 0 || uses > MAX_TOKEN_USES) {
         return Err(Status::bad_request(format!("uses must be between 1 and {MAX_TOKEN_USES}")));
     }
-    Ok((ttl, request.uses))
+    Ok((ttl, request.uses, request.control))
 }

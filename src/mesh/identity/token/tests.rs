@@ -51,10 +51,29 @@ fn a_record_reads_back_from_the_secret_and_a_broken_field_is_named() {
         assert!(!data.values().any(|value| value.contains(&token(1).secret)));
     }
     let data = TokenRecord::new(&token(1), NOW, HOUR, Some(1)).to_secret_data();
-    for field in ["id", "secret-sha256", "expires", "created", "uses-left"] {
+    for field in ["id", "secret-sha256", "expires", "created", "uses-left", "worker-only"] {
         let mut broken = data.clone();
         broken.insert(field.into(), "?".into());
         assert_eq!(TokenRecord::from_secret_data(&broken), Err(MalformedRecord(field)));
+    }
+}
+
+#[test]
+fn token_of_more_than_a_day_is_worker_only_unless_it_is_for_control() {
+    let token = token(1);
+    let longer = HOUR * 24 + Duration::from_secs(1);
+    for (record, expected) in [
+        (TokenRecord::new(&token, NOW, HOUR * 24, Some(2)), false),
+        (TokenRecord::new(&token, NOW, longer, Some(2)), true),
+        (TokenRecord::for_control(&token, NOW, longer, Some(2)), false),
+    ] {
+        let used = admit(Some(&record), &token.presented(), NOW).unwrap();
+        let mut data = used.to_secret_data();
+        assert_eq!(TokenRecord::from_secret_data(&data).unwrap().is_worker_only, expected);
+        // An older release does not read the field.
+        data.remove("worker-only");
+        let older = TokenRecord::from_secret_data(&data).unwrap();
+        assert_eq!(admit(Some(&older), &token.presented(), NOW).is_err(), expected);
     }
 }
 

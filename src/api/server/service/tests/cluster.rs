@@ -78,8 +78,8 @@ impl ClusterAdmin for Fake {
         self.done(format!("leave {name}"))
     }
 
-    async fn create_token(&self, ttl: Duration, uses: Option<u32>) -> Result<Value, Status> {
-        self.done(format!("token {}s {uses:?}", ttl.as_secs()))
+    async fn create_token(&self, ttl: Duration, uses: Option<u32>, control: bool) -> Result<Value, Status> {
+        self.done(format!("token {}s {uses:?}{}", ttl.as_secs(), if control { " control" } else { "" }))
     }
 
     async fn tokens(&self) -> Result<Value, Status> {
@@ -148,6 +148,7 @@ async fn each_path_asks_the_cluster_for_one_thing() {
         ("POST", "/shoal/v1/tokens", Value::Null, "token 86400s None"),
         ("POST", "/shoal/v1/tokens", json!({}), "token 86400s None"),
         ("POST", "/shoal/v1/tokens", json!({ "ttl_seconds": 60, "uses": 3 }), "token 60s Some(3)"),
+        ("POST", "/shoal/v1/tokens", json!({ "control": true }), "token 86400s None control"),
         ("DELETE", "/shoal/v1/tokens/ab12", Value::Null, "revoke ab12"),
     ] {
         assert_eq!(api.ok(method, path, body).await, json!({ "did": expect }), "{method} {path}");
