@@ -47,6 +47,7 @@ pub mod senders;
 mod status;
 pub mod store_key;
 pub mod trust_sync;
+pub mod tunnel_check;
 pub mod tunnel_records;
 pub mod volume_coverage;
 pub mod volume_jobs;

@@ -17,6 +17,6 @@ mod tests;
 pub use exchange::{EXCHANGE_TIMEOUT, Error, JoinDoor, MAX_ANSWER, MAX_REQUEST, ServeError, Shut, ask, serve};
 pub use message::{
     Admission, Capacity, ClusterNetwork, DecodeError, JOIN_PROTOCOL, JoinAnswer, JoinRefusal, JoinRequest,
-    LABELED_JOIN_PROTOCOL, MAX_PEERS, TokenFault, decode, encode,
+    LABELED_JOIN_PROTOCOL, MAX_PEERS, MAX_TUNNEL_ENDPOINTS, TokenFault, TunnelCheck, TunnelPeer, decode, encode,
 };
 pub use pace::JoinRateLimiter;

@@ -14,6 +14,7 @@ pub mod overlap;
 mod renumber;
 pub mod roles;
 pub mod rotation;
+mod worker_only;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -29,6 +30,7 @@ use super::cluster_config::ClusterConfig;
 use crate::control::leader_lease::LeaderLease;
 use shoal_kube::status::Status;
 use shoal_mesh::address::Rejection;
+use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::{Identity, Lifetimes, LiveIdentity, NodeRequest, SigningAuthority, requested_key};
 use shoal_mesh::join::{ClusterNetwork, JoinAnswer, encode};
 use shoal_mesh::member::SharedView;
@@ -66,6 +68,7 @@ pub struct AuthorityService {
     pub addresses: ApiAddresses,
     /// What is the same for everybody.
     pub terms: JoinPolicy,
+    mesh: Mesh,
     lease: Arc<LeaderLease>,
     holds_key: Arc<AtomicBool>,
     retirement: Mutex<RetirementTimer>,
@@ -102,8 +105,8 @@ pub struct AuthorityDependencies {
     pub cache: Arc<ObjectCache>,
     /// Replicas.
     pub store: Store,
-    /// Members.
-    pub view: watch::Receiver<SharedView>,
+    /// The members, and calls to them.
+    pub mesh: Mesh,
     /// Clock and randomness.
     pub world: World,
     /// Where clients find the API.
@@ -122,7 +125,7 @@ impl AuthorityService {
         doors: AuthorityDependencies,
         terms: JoinPolicy,
     ) -> Arc<Self> {
-        let AuthorityDependencies { cluster_config, cache, store, view, world, addresses, holds_key, lease } = doors;
+        let AuthorityDependencies { cluster_config, cache, store, mesh, world, addresses, holds_key, lease } = doors;
         Arc::new(Self {
             identity,
             live,
@@ -130,7 +133,8 @@ impl AuthorityService {
             lease,
             cache,
             store,
-            view,
+            view: mesh.view(),
+            mesh,
             world,
             addresses,
             terms,
@@ -230,7 +234,7 @@ impl AuthorityService {
         match ask {
             AuthorityRequest::Join(request) => {
                 let answer = match self.admit(&request).await {
-                    Ok(admission) => JoinAnswer::Admitted(Box::new(admission)),
+                    Ok(answer) => answer,
                     Err(reason) => {
                         tracing::warn!(%reason, seed = %from, "rejected a join request");
                         JoinAnswer::Refused { reason }

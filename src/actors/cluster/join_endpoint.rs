@@ -29,7 +29,7 @@ impl JoinEndpoint {
     async fn forward(&self, from: SocketAddr, request: Bytes) -> Bytes {
         let refused = |reason| encode(&JoinAnswer::Refused { reason }).unwrap_or_default().into();
         let Some(authority_client) = self.authority_client.get() else { return refused(JoinRefusal::Busy) };
-        match authority_client.ask(AuthorityRequest::Join(request)).await {
+        match authority_client.ask(AuthorityRequest::Join(with_source(request, from))).await {
             Ok(AuthorityResponse::Joined(answer)) => answer,
             Ok(_) => refused(JoinRefusal::Unknown),
             Err(CallError::Refused(Rejection::Busy)) => refused(JoinRefusal::Busy),
@@ -44,7 +44,8 @@ impl JoinEndpoint {
 #[async_trait]
 impl JoinDoor for JoinEndpoint {
     async fn join(&self, from: SocketAddr, request: Bytes) -> Bytes {
-        let begin = |log: &AuditLog| log.begin_operation(&Identity::anonymous(), "post", "/shoal/v1/join", &[from.ip()]);
+        let begin =
+            |log: &AuditLog| log.begin_operation(&Identity::anonymous(), "post", "/shoal/v1/join", &[from.ip()]);
         let record = self.audit.get().map(begin).unwrap_or_default();
         if let Some(Ok(joining)) = record.is_enabled().then(|| decode::<JoinRequest>(&request)) {
             record.annotations().add("audit.shoal.dev/node", &*joining.name.0);
@@ -53,6 +54,7 @@ impl JoinDoor for JoinEndpoint {
         let answer = self.forward(from, request).await;
         match record.is_enabled().then(|| decode::<JoinAnswer>(&answer)) {
             Some(Ok(JoinAnswer::Admitted(_))) => record.set_outcome(200, None),
+            Some(Ok(JoinAnswer::CheckTunnel { .. })) => record.set_outcome(202, None),
             Some(Ok(JoinAnswer::Refused { reason })) => {
                 record.annotations().add("audit.shoal.dev/refusal", reason.to_string());
                 record.set_outcome(403, None);
@@ -61,4 +63,13 @@ impl JoinDoor for JoinEndpoint {
         }
         answer
     }
+}
+
+/// Adds the source address to a request for a WireGuard check. Other requests stay as they are, because they may have fields
+/// that only the leader knows.
+fn with_source(bytes: Bytes, from: SocketAddr) -> Bytes {
+    let Ok(mut request) = decode::<JoinRequest>(&bytes) else { return bytes };
+    let Some(check) = &mut request.tunnel_check else { return bytes };
+    check.observed = Some(from.ip().to_canonical());
+    encode(&request).map_or(bytes, Bytes::from)
 }

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 
 use super::host_network;
 use super::remembered::{self, ClusterFacts, Remembered};
-use crate::cluster::encryption_support;
+use crate::cluster::{encryption_support, tunnel_check};
 use crate::settings::{NodeSettings, RuntimeKind, SavedSettings};
 use shoal_mesh::identity::token::Presented;
 use shoal_mesh::identity::{
     self, Adoption, Bundle, Credential, Fingerprint, Identity, JoinToken, NodeRequest, pinned_client_config, request,
     request_for,
 };
-use shoal_mesh::join::{self, Admission, Capacity, JOIN_PROTOCOL, JoinAnswer, JoinRefusal, JoinRequest};
+use shoal_mesh::join::{self, Admission, Capacity, JOIN_PROTOCOL, JoinAnswer, JoinRefusal, JoinRequest, TunnelPeer};
 use shoal_mesh::quic::ALPN_JOIN;
 use shoal_mesh::version::spoken;
 use shoal_model::{Backoff, Cidr, NodeId};
@@ -51,7 +51,7 @@ const MAX_SENT_RANGES: usize = 512;
 pub enum Error {
     /// No token was given.
     #[error(
-        "joining requires a token; create one with `shoal token create` on an existing node and pass it with --token"
+        "joining requires a token; create one with `shoal token create` on an existing node and pass it with --token-file"
     )]
     NoToken,
     /// The token is none.
@@ -75,7 +75,7 @@ pub enum Error {
     )]
     LabelsUnsupported,
     /// The text has the cause and the remedy. The token was not used.
-    #[error("the cluster encrypts pod traffic, but this node cannot: {0}")]
+    #[error("the cluster encrypts pod traffic, but {0}. {ENCRYPTION_OPT_OUT}")]
     CannotEncrypt(String),
     /// No seed could be asked.
     #[error("failed to join through any of the given addresses; last error: {0}")]
@@ -112,6 +112,8 @@ pub enum Error {
 
 const RANGE_CURE: &str =
     "A cluster's ranges cannot be changed: move this host off that network, or create the cluster with other ranges";
+const ENCRYPTION_OPT_OUT: &str = "The token was not used. To send pod traffic in plain text instead, run `shoal config set \
+    network.encryption off` in the cluster, or set `network.encryption = \"off\"` in the first node's file before its first start";
 
 impl Error {
     fn is_busy(&self) -> bool {
@@ -129,6 +131,13 @@ struct Asked {
     node_key_pem: String,
 }
 
+/// A response other than a refusal.
+enum Accepted {
+    Member(Box<Admission>),
+    /// The node must check WireGuard with these replicas and ask again; `None` if the cluster does not encrypt.
+    AfterCheck(Option<Vec<TunnelPeer>>),
+}
+
 /// Joins through the seeds of the settings; what the cluster gives is on disk when this returns.
 ///
 /// # Errors
@@ -141,7 +150,8 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
     }
     let host = host_ranges(settings, &seeds).await;
     let support = encryption_support::check_host(settings).await;
-    let asked = ask_for(settings, &token, &host, support.is_ok())?;
+    let mut asked = ask_for(settings, &token, &host, support.is_ok())?;
+    asked.request.tunnel_check = tunnel_check::new_check(settings, world).await.filter(|_| support.is_ok());
     let (until, mut pause) = (Instant::now() + BUSY_FOR, BUSY_RETRY.first);
     let (admission, seed) = loop {
         match knock(&seeds, &asked.request, token.fingerprint, world).await {
@@ -158,9 +168,24 @@ pub async fn join(settings: &NodeSettings, world: &World) -> Result<(Identity, R
                 return Err(Error::LabelsUnsupported);
             }
             Err(Error::Refused(JoinRefusal::CannotEncrypt)) => {
-                return Err(support.err().map_or(Error::Refused(JoinRefusal::CannotEncrypt), Error::CannotEncrypt));
+                return Err(Error::CannotEncrypt(format!("this node cannot: {}", support.err().unwrap_or_default())));
             }
-            answered => break answered?,
+            Err(Error::Refused(JoinRefusal::MemberCannotEncrypt { node, reason })) => {
+                return Err(Error::CannotEncrypt(format!("its node {node} cannot: {reason}")));
+            }
+            Err(error) => return Err(error),
+            Ok((Accepted::Member(admission), seed)) => break (*admission, seed),
+            Ok((Accepted::AfterCheck(peers), seed)) => {
+                let check = asked.request.tunnel_check.take();
+                let check = check.ok_or_else(|| Error::Answer("a WireGuard check that was not requested".into()))?;
+                if let Some(peers) = peers {
+                    tunnel_check::run(settings, &check, &peers, seed).await.map_err(Error::CannotEncrypt)?;
+                }
+                // Seeds that did not respond must not delay the second request too.
+                seeds.retain(|other| *other != seed);
+                seeds.insert(0, seed);
+                continue;
+            }
         }
         tokio::time::sleep(pause.mul_f64(world.entropy.fork().random_range(0.5..1.5))).await;
         pause = BUSY_RETRY.after(pause);
@@ -225,6 +250,7 @@ fn ask_for(settings: &NodeSettings, token: &JoinToken, host: &[HostRange], can_e
         labels: settings.registration.label_texts(),
         taints: settings.registration.taint_texts(),
         can_encrypt,
+        tunnel_check: None,
         level: level::able(),
     };
     Ok(Asked { request, node_key_pem })
@@ -279,25 +305,28 @@ pub async fn come_back(
         labels: Vec::new(),
         taints: Vec::new(),
         can_encrypt: false,
+        tunnel_check: None,
         level: level::able(),
     };
     let mut last = Error::Answer("no other node is known".into());
     for authority in bundle.authorities() {
         match knock(&seeds, &request, authority.key(), world).await {
             Err(error @ Error::Seeds(join::Error::Foreign { .. })) => last = error,
-            answered => return answered.map(|(admission, _)| admission),
+            Err(error) => return Err(error),
+            Ok((Accepted::Member(admission), _)) => return Ok(*admission),
+            Ok(_) => return Err(Error::Answer("a WireGuard check that was not requested".into())),
         }
     }
     Err(last)
 }
 
-/// Returns the admission and the seed that sent it.
+/// Returns the response and the seed that sent it.
 async fn knock(
     seeds: &[SocketAddr],
     request: &JoinRequest,
     authority: Fingerprint,
     world: &World,
-) -> Result<(Admission, SocketAddr), Error> {
+) -> Result<(Accepted, SocketAddr), Error> {
     let bytes: Bytes = join::encode(request).map_err(|error| Error::Answer(error.to_string()))?.into();
     let (mut last, mut all_silent) = (None, !request.returns);
     for round in 0..ROUNDS {
@@ -317,7 +346,10 @@ async fn knock(
                 }
             };
             match join::decode(&answer).map_err(|error| Error::Answer(error.to_string()))? {
-                JoinAnswer::Admitted(admission) => return Ok((*admission, *seed)),
+                JoinAnswer::Admitted(admission) => return Ok((Accepted::Member(admission), *seed)),
+                JoinAnswer::CheckTunnel { is_encrypted, peers } => {
+                    return Ok((Accepted::AfterCheck(is_encrypted.then_some(peers)), *seed));
+                }
                 JoinAnswer::Refused { reason: reason @ (JoinRefusal::Busy | JoinRefusal::NoQuorum) } => {
                     last = Some(Error::Later(reason));
                 }

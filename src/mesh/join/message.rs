@@ -1,7 +1,7 @@
 //! The request to join and its answer. `MessagePack` with names, so that fields can be added: a reader skips what it
 //! does not know, and what is missing has a default where it was not there from the first version.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ pub const LABELED_JOIN_PROTOCOL: u16 = 2;
 const MAX_ADDRESSES: usize = 8;
 /// Most peers in an answer; enough to find the others from.
 pub const MAX_PEERS: usize = 64;
+/// Maximum number of WireGuard endpoints of one node in a message.
+pub const MAX_TUNNEL_ENDPOINTS: usize = 8;
 
 /// What a new node asks.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +74,31 @@ pub struct JoinRequest {
     /// Whether the node can encrypt pod traffic.
     #[serde(default)]
     pub can_encrypt: bool,
+    /// If set, the leader validates the request, but responds with [`JoinAnswer::CheckTunnel`] instead of admitting the
+    /// node. An older leader ignores it.
+    #[serde(default)]
+    pub tunnel_check: Option<TunnelCheck>,
+}
+
+/// A joining node's request to check WireGuard between itself and the replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelCheck {
+    /// Identifies the probes.
+    pub nonce: [u8; 16],
+    /// The node's WireGuard port.
+    pub port: u16,
+    /// The addresses at which that port may be reachable.
+    pub endpoints: Vec<SocketAddr>,
+    /// The source address of the request, which the seed adds.
+    pub observed: Option<IpAddr>,
+}
+
+/// A replica that responds to the probes of a [`TunnelCheck`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TunnelPeer {
+    pub node: NodeId,
+    /// The addresses at which its WireGuard port may be reachable.
+    pub endpoints: Vec<SocketAddr>,
 }
 
 impl std::fmt::Debug for JoinRequest {
@@ -106,6 +133,14 @@ pub enum JoinAnswer {
     Refused {
         /// Why.
         reason: JoinRefusal,
+    },
+    /// The response to a valid request with a [`TunnelCheck`]; nothing has changed. After a successful check, the node
+    /// repeats the request without one.
+    CheckTunnel {
+        /// If false, there is nothing to check.
+        is_encrypted: bool,
+        /// Empty if no replica can respond to probes.
+        peers: Vec<TunnelPeer>,
     },
 }
 
@@ -218,6 +253,14 @@ pub enum JoinRefusal {
     /// `network.encryption` is on. Releases without it get [`Self::Older`] instead.
     #[error("the cluster encrypts pod traffic, but this node cannot")]
     CannotEncrypt,
+    /// No replica can encrypt. Only a request with a [`TunnelCheck`] gets this.
+    #[error("the cluster encrypts pod traffic, but its node {node} cannot: {reason}")]
+    MemberCannotEncrypt {
+        /// One of the replicas.
+        node: NodeId,
+        /// The cause and the remedy.
+        reason: String,
+    },
     /// A reason that this release does not know.
     #[serde(other)]
     #[error("a reason that this release does not recognize")]
@@ -251,6 +294,9 @@ pub trait Bounded {
 
 impl Bounded for JoinRequest {
     fn check(&self) -> Result<(), DecodeError> {
+        if self.tunnel_check.as_ref().is_some_and(|check| check.endpoints.len() > MAX_TUNNEL_ENDPOINTS) {
+            return Err(DecodeError(format!("more than {MAX_TUNNEL_ENDPOINTS} WireGuard endpoints")));
+        }
         match self.addresses.len() {
             0..=MAX_ADDRESSES => Ok(()),
             more => Err(DecodeError(format!("{more} addresses, but at most {MAX_ADDRESSES} are allowed"))),

@@ -66,6 +66,12 @@ fn request() -> JoinRequest {
         labels: vec!["disk=ssd".into()],
         taints: vec!["gpu:NoSchedule".into()],
         can_encrypt: true,
+        tunnel_check: Some(TunnelCheck {
+            nonce: [1; 16],
+            port: 7,
+            endpoints: Vec::new(),
+            observed: Some([10, 0, 0, 2].into()),
+        }),
     }
 }
 

@@ -9,11 +9,13 @@ mod device;
 mod guard;
 mod kernel;
 mod key;
+mod port_check;
 mod probe;
 mod routing;
 mod support;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod uapi;
 mod userspace;
 
@@ -41,7 +43,9 @@ use routing::TunnelRoutes;
 pub use control::Implementation;
 pub use device::DeviceStatus;
 pub use key::{PrivateKey, StoredTunnel};
+pub use port_check::PortCheck;
 pub use support::check_support;
+pub use trial::try_device;
 
 /// The effects of encryption on a host. Only [`Self::probe_reply`] may run concurrently with other calls.
 #[async_trait]
@@ -212,5 +216,6 @@ impl Tunnels for HostTunnels {
 /// Removes the device, its process and its routes, but keeps the keys and the stage for the next start.
 pub(super) async fn destroy(host: &Handle, options: &NetworkOptions) -> Result<(), Error> {
     let removed = TunnelDevice::new(host.clone(), &options.bridge, &options.run).remove().await;
+    let removed = removed.and(link::remove(host, &trial::device_name(&options.bridge)).await);
     removed.and(TunnelRoutes::destroy(host, options).await)
 }

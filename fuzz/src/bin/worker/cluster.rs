@@ -250,7 +250,7 @@ fn export_issuers(leader: &Quorum, service: &Service, identity: Identity) {
         cluster_config: ClusterConfig::new(service.registry.clone()),
         cache: cache.clone(),
         store: store.clone(),
-        view: mesh.view(),
+        mesh: mesh.clone(),
         world: world.clone(),
         addresses: ApiAddresses::new(issuer.api_names.clone(), mesh.clone(), settings.clone()),
         holds_key: Arc::default(),

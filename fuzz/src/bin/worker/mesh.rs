@@ -96,7 +96,7 @@ fn route<'a>(cluster: &'a Cluster, line: &[u8]) -> Outcome<(&'a Mesh, Address)> 
 pub async fn join(cluster: &Cluster, bytes: &[u8]) -> Outcome {
     let request = Bytes::copy_from_slice(&bytes[..bytes.len().min(MAX_REQUEST)]);
     match decode::<JoinAnswer>(&cluster.join.join(SocketAddr::from(([127, 0, 0, 1], 1)), request).await)? {
-        JoinAnswer::Admitted(_) => Ok(()),
+        JoinAnswer::Admitted(_) | JoinAnswer::CheckTunnel { .. } => Ok(()),
         JoinAnswer::Refused { reason } => Err(reason.into()),
     }
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 use super::{AuthorityService, rotation};
 use crate::cluster::cluster_config::Entries;
 use crate::cluster::members::TOKEN_AUTHORITY;
+use crate::cluster::tunnel_check;
 use crate::settings::sync::stored_encryption;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_mesh::identity::token::{self, TokenError, TokenRecord};
 use shoal_mesh::identity::{Fingerprint, RETURNS_WITHIN, first_certificate, is_node_name, requested_key};
 use shoal_mesh::join::{
-    Admission, ClusterNetwork, JOIN_PROTOCOL, JoinRefusal, JoinRequest, LABELED_JOIN_PROTOCOL, MAX_PEERS, TokenFault,
-    decode,
+    Admission, ClusterNetwork, JOIN_PROTOCOL, JoinAnswer, JoinRefusal, JoinRequest, LABELED_JOIN_PROTOCOL, MAX_PEERS,
+    TokenFault, TunnelCheck, decode,
 };
 use shoal_mesh::member::Life;
 use shoal_mesh::version::{Versions, spoken};
@@ -32,7 +33,7 @@ const REMOVAL_SPREADS_WITHIN: Duration = Duration::from_secs(30);
 
 impl AuthorityService {
     /// Lets a node in, or says why not. A use of the token counts once everything about the request is sound.
-    pub(super) async fn admit(&self, request: &[u8]) -> Result<Admission, JoinRefusal> {
+    pub(super) async fn admit(&self, request: &[u8]) -> Result<JoinAnswer, JoinRefusal> {
         let _waits = self.waiting.try_acquire().map_err(|_| JoinRefusal::Busy)?;
         let request: JoinRequest = decode(request).map_err(|error| JoinRefusal::Malformed(error.to_string()))?;
         check(&request)?;
@@ -46,12 +47,12 @@ impl AuthorityService {
             return Err(JoinRefusal::Busy);
         }
         let key = requested_key(&request.node_csr_pem).map_err(|error| JoinRefusal::Malformed(error.to_string()))?;
-        let _turn = self.wait_for_turn().await.map_err(|_| JoinRefusal::NoQuorum)?;
+        let turn = self.wait_for_turn().await.map_err(|_| JoinRefusal::NoQuorum)?;
         let now = self.world.clock.now();
         if request.returns {
-            return self.take_back(&request, key, now);
+            return self.take_back(&request, key, now).map(|admission| JoinAnswer::Admitted(Box::new(admission)));
         }
-        self.show_token(&request)?;
+        let is_worker_only = self.show_token(&request)?.is_worker_only;
         check_ranges(&request, &self.terms.network)?;
         if !request.can_encrypt && self.is_encrypted() {
             return Err(JoinRefusal::CannotEncrypt);
@@ -60,17 +61,18 @@ impl AuthorityService {
         let known = self.known(&request.name, key)?;
         let node_chain_pem = self.sign(&request, now)?;
         let pod_cidr = self.addresses(&request, known.as_ref())?;
+        if let Some(check) = &request.tunnel_check {
+            drop(turn);
+            return self.start_tunnel_check(check).await;
+        }
         self.use_token(&request).await?;
         let registered = async {
-            if known.is_some() {
-                self.refuse_certificates(&request.name, now).await?;
-            } else {
-                self.revoke_predecessor(&request.name, now).await?;
-            }
-            let replica = !request.worker && self.has_room();
+            self.take_name(&request, known.is_some(), is_worker_only, now).await?;
+            let is_eligible = !request.worker && !is_worker_only;
+            let replica = is_eligible && self.has_room();
             let name = &request.name.0;
             let mut notes =
-                vec![roles::note_join(name, &request.zone, !request.worker), joining::note_join(name, key, now)];
+                vec![roles::note_join(name, &request.zone, is_eligible), joining::note_join(name, key, now)];
             notes.extend(self.note_certificate(name, &node_chain_pem));
             notes.extend(initial);
             self.register(&request.name, known.as_ref(), &pod_cidr, replica, &notes).await
@@ -82,7 +84,41 @@ impl AuthorityService {
         })?;
         self.is_join_unfinished.store(false, Ordering::Relaxed);
         tracing::info!(node = %request.name, replica = raft_id, pod_cidr, "a node joined the cluster");
-        Ok(self.admission(&request.name, node_chain_pem, raft_id, pod_cidr))
+        Ok(JoinAnswer::Admitted(Box::new(self.admission(&request.name, node_chain_pem, raft_id, pod_cidr))))
+    }
+
+    /// Revokes the earlier certificates of the name, and records whether its new holder must stay a worker.
+    async fn take_name(
+        &self,
+        request: &JoinRequest,
+        is_known: bool,
+        is_worker_only: bool,
+        now: Timestamp,
+    ) -> Result<(), Status> {
+        if is_known {
+            self.refuse_certificates(&request.name, now).await?;
+        } else {
+            self.revoke_predecessor(&request.name, now).await?;
+        }
+        if is_worker_only {
+            self.record_worker_only(&request.name, &request.token.id).await
+        } else {
+            self.forget_worker_only(&request.name).await
+        }
+    }
+
+    /// Has the live replicas, voters first, listen for the probes of a joining node.
+    async fn start_tunnel_check(&self, check: &TunnelCheck) -> Result<JoinAnswer, JoinRefusal> {
+        if !self.is_encrypted() {
+            return Ok(JoinAnswer::CheckTunnel { is_encrypted: false, peers: Vec::new() });
+        }
+        let view = self.view.borrow().clone();
+        let (standbys, voters): (Vec<_>, Vec<_>) =
+            self.store.members().into_iter().partition(|one| one.standing == ReplicaRole::Learner);
+        let replicas = voters.into_iter().chain(standbys).map(|one| NodeId(one.node.into()));
+        let live: Vec<_> = replicas.filter(|node| *node == view.me || view.reaches(node)).collect();
+        let peers = tunnel_check::start(&self.mesh, &live, check).await?;
+        Ok(JoinAnswer::CheckTunnel { is_encrypted: true, peers })
     }
 
     /// Joins run one at a time, because two must not get the same addresses. The waiting joins share the read barrier:
@@ -178,10 +214,11 @@ impl AuthorityService {
     }
 
     /// The token's record as it is now, without a use.
-    fn show_token(&self, request: &JoinRequest) -> Result<(), JoinRefusal> {
+    fn show_token(&self, request: &JoinRequest) -> Result<TokenRecord, JoinRefusal> {
         let name = request.token.secret_name().ok_or(JoinRefusal::Token(TokenFault::Unknown))?;
         let page = self.cluster_config.read(id::SECRETS, &name).map_err(|_| JoinRefusal::NoQuorum)?;
-        self.after_use(request, page.as_ref().map(|page| &page.entries)).map(drop)
+        let entries = self.after_use(request, page.as_ref().map(|page| &page.entries))?;
+        TokenRecord::from_secret_data(&entries).map_err(|error| JoinRefusal::Malformed(error.to_string()))
     }
 
     async fn use_token(&self, request: &JoinRequest) -> Result<(), JoinRefusal> {
@@ -255,7 +292,8 @@ impl AuthorityService {
             let command = joining::register(&name.0, known, number, pod_cidr, self.terms.cloud, self.world.clock.now());
             self.cluster_config.execute(joining::with_notes(command, notes))
         };
-        if !replica {
+        // No other code adds a replica, so neither a label nor a request of the node gets past this.
+        if !replica || self.is_worker_only(&name.0)? {
             // In this order: a standby that was removed and is not registered as a worker would never be told.
             write(WORKER).await?;
             return self.remove_replicas(name).await.map(|()| WORKER);

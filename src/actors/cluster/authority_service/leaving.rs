@@ -236,6 +236,7 @@ impl AuthorityService {
         self.refuse_certificates(node, self.world.clock.now()).await?;
         self.remove_replicas(node).await?;
         self.cluster_config.remove_key(ObjectKey::new(id::NODES, "", &node.0)).await?;
+        self.forget_worker_only(node).await?;
         tracing::info!(%node, "a node was removed from the cluster");
         self.forget_leaving(&node.0).await
     }

@@ -23,8 +23,8 @@ use crate::cluster::client_certificates::ClientCertificates;
 use crate::cluster::cluster_config::ClusterConfig;
 use crate::cluster::counts::NetworkMetrics;
 use crate::cluster::feed::server::FeedServer;
-use crate::cluster::keys::repair::KeyRepair;
 use crate::cluster::keys::KeyRing;
+use crate::cluster::keys::repair::KeyRepair;
 use crate::cluster::members::Members;
 use crate::cluster::neighbours::{Neighbours, PlainRoutes, UnreachablePods};
 use crate::cluster::quorum::Quorum;
@@ -360,9 +360,10 @@ impl ClusterServices<'_> {
             cluster_config: cluster_config.clone(),
             cache: core.cache.clone(),
             store: core.registry.store().clone(),
-            view: body.mesh.view(),
+            mesh: body.mesh.clone(),
             world: self.world.clone(),
         };
+        crate::cluster::tunnel_check::serve(&body.mesh, self.settings.live());
         let authority_service = AuthorityService::new(identity.clone(), body.live.clone(), doors, self.terms());
         body.mesh.exports().serve::<AuthorityCalls>(AuthorityCalls::ACTOR, authority_service.clone());
         authority_service

@@ -123,7 +123,7 @@ impl TunnelDevice {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         if let Some(program) = program {
-            self.process.start(&program, cgroup).await.map_err(|error| {
+            self.process.start(&program, Some(cgroup)).await.map_err(|error| {
                 let command = format!("{} --foreground wg-test", program.display());
                 Error::System(format!("failed to start wireguard-go: {error}; run `{command}` to see its messages"))
             })?;

@@ -24,7 +24,7 @@ use crate::volume::persistent::unless_missing;
 
 /// Some releases of Debian and Ubuntu install the program under the second name, as `go install` does.
 const PROGRAMS: [&str; 2] = ["wireguard-go", "wireguard"];
-const SHARED_DIRECTORY: &str = "/var/run/wireguard";
+pub const SHARED_DIRECTORY: &str = "/var/run/wireguard";
 const SOCKET_BACKLOG: i32 = 128;
 const LOCK_ATTEMPTS: u32 = 500;
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
@@ -48,7 +48,7 @@ impl UserspaceProcess {
     }
 
     /// Returns when the process responds. Call [`Self::stop`] first.
-    pub async fn start(&self, program: &Path, group: &Path) -> io::Result<()> {
+    pub async fn start(&self, program: &Path, group: Option<&Path>) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(SHARED_DIRECTORY)?;
         let _lock = lock_shared_directory().await;
         let listener = self.listen()?;
@@ -61,7 +61,7 @@ impl UserspaceProcess {
         }
         let pid = self.spawn(program, listener)?;
         fs::write(&self.pid_file, pid.to_string())?;
-        if let Err(error) = cgroup::enter(group, pid) {
+        if let Some(Err(error)) = group.map(|group| cgroup::enter(group, pid)) {
             tracing::warn!(%error, "wireguard-go remains in the cgroup of the node process");
         }
         uapi::read(&self.socket).await.map(drop)

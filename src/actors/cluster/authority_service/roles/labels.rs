@@ -38,7 +38,11 @@ impl AuthorityService {
         let patches = snapshot.list(id::NODES, None).filter_map(|node| {
             let name: &str = &node.key.name;
             let mut own = replicas.iter().filter(|replica| *replica.node == *name).peekable();
-            let label = labels::label_for(node, own.peek().is_some(), view.reaches(&NodeId(name.into())));
+            let is_replica = own.peek().is_some();
+            if !is_replica && let Some(patch) = self.worker_only_patch(node) {
+                return Some(patch);
+            }
+            let label = labels::label_for(node, is_replica, view.reaches(&NodeId(name.into())));
             let is_voter = own.any(|replica| replica.standing != ReplicaRole::Learner);
             // One write per Node and pass: each is conditional on the version that was read.
             scale_down::patch(node, is_voter).or_else(|| labels::patch(node, label?, &snapshot))
