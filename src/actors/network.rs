@@ -5,11 +5,13 @@
 
 pub mod api_address;
 pub mod applied;
+pub mod boundary;
 pub mod drain;
 pub mod encryption;
 pub mod hold;
 pub mod host;
 pub mod ingress;
+pub mod outside_sources;
 pub mod policies;
 pub mod services;
 pub mod tunnel_reports;

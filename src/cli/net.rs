@@ -1,6 +1,6 @@
 //! `shoal net`: what the tables of nodes do, made from the same objects by the same code.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -87,8 +87,9 @@ pub async fn trace_lines(session: &Session, request: &TraceRequest) -> Result<Ve
     let Ok(mut snapshot) = snapshot::read_if_allowed(session, SOURCES).await? else {
         return ServerPlanners.trace(session, request).await;
     };
-    // Only the server can ask a node for its WireGuard paths.
-    if snapshot.nodes().all().any(|(_, node)| node.tunnel.is_some()) {
+    // Only the server can ask a node for its WireGuard paths, and read the settings for every user.
+    let is_from_address = request.pod.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    if is_from_address || snapshot.nodes().all().any(|(_, node)| node.tunnel.is_some()) {
         return ServerPlanners.trace(session, request).await;
     }
     // A user who may not read the DNS ConfigMap still gets a trace, without its entries.

@@ -1,5 +1,6 @@
 //! The network state of a node: routes, Services, policies and DNS names.
 
+pub mod boundary;
 pub mod dns_service;
 pub mod frontends;
 pub mod hold;

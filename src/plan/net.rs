@@ -4,6 +4,7 @@
 //! outside go, `trace` all of it for one packet.
 
 pub mod acme;
+pub mod boundary;
 pub mod cidr;
 pub mod hold;
 pub mod ingress;

@@ -2,6 +2,7 @@
 //! those of other nodes; their fakes are in `hollow`.
 
 pub mod balancer;
+mod boundary;
 pub mod bridge;
 pub mod chain;
 pub mod firewall;
@@ -20,11 +21,12 @@ mod source_check;
 mod sysctl;
 pub mod wireguard;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use async_trait::async_trait;
+use shoal_node::net::boundary::{AttachedPod, Boundary};
 use tokio::net::TcpStream;
 
 use super::Error;
@@ -86,6 +88,32 @@ pub trait PodNetwork: Send + Sync + 'static {
     /// # Errors
     /// Where the kernel refuses.
     async fn attached(&self) -> Result<Vec<String>, Error>;
+
+    /// The attached pods that have addresses of their own.
+    fn attached_pods(&self) -> Vec<AttachedPod> {
+        Vec::new()
+    }
+
+    /// Enforces `boundary` from now on, also while no node process runs. Established connections are not affected.
+    ///
+    /// # Errors
+    /// If the kernel rejects the rules; the previous ones stay in force.
+    async fn set_boundary(&self, _boundary: Boundary) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// False if [`Self::set_boundary`] must be called again, because its rules could not be repaired.
+    async fn has_boundary(&self) -> bool {
+        true
+    }
+
+    /// The source and the original destination of the connections that the host has carried recently.
+    ///
+    /// # Errors
+    /// If the conntrack table cannot be read.
+    async fn connections(&self) -> Result<BTreeSet<(IpAddr, IpAddr)>, Error> {
+        Ok(BTreeSet::new())
+    }
 
     /// Connects to a port that the pod has on its loopback address.
     ///

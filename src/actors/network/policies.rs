@@ -1,27 +1,25 @@
 //! The node's rules for network policies: in force before a pod's first packet, and changed with the objects.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
 use ractor::ActorProcessingErr;
 use tokio::net::TcpStream;
 
 use super::applied::{AppliedRules, WakeCause};
+use super::boundary::BoundaryNetwork;
 use super::drain::ServiceExit;
 use super::encryption::PodEncryption;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
-use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Revision;
 use shoal_plan::cluster::restore;
 use shoal_plan::net::policies::peers::PodDirectory;
-use shoal_plan::net::policies::{self, PolicyScope, PolicyTable};
+use shoal_plan::net::policies::{EnforcedPolicies, kept};
 use shoal_plan::{Follows, Snapshot};
 use shoal_runtime::network::policies::PolicyRules;
 use shoal_runtime::network::{PodAttachment, SandboxNetworkRequest, path_test};
@@ -42,8 +40,8 @@ pub struct PolicyNetwork {
     dns: Option<IpAddr>,
     cache: Arc<ObjectCache>,
     rules: Arc<dyn PolicyRules>,
-    /// Uids and addresses of pods that do not say them yet.
-    starting: Mutex<BTreeMap<String, Vec<IpAddr>>>,
+    /// Knows the addresses of pods before their status has them.
+    network: Arc<dyn PodNetwork>,
     /// Whether rules are in force that were made since this process began: before, nobody knows whether there are policies.
     has_begun: AtomicBool,
     applied: AppliedRules,
@@ -51,13 +49,19 @@ pub struct PolicyNetwork {
 
 impl PolicyNetwork {
     /// Rules for the pods of `node`, who know the cluster's DNS by the address `dns`.
-    pub fn new(node: &str, dns: Option<IpAddr>, cache: Arc<ObjectCache>, rules: Arc<dyn PolicyRules>) -> Arc<Self> {
+    pub fn new(
+        node: &str,
+        dns: Option<IpAddr>,
+        cache: Arc<ObjectCache>,
+        rules: Arc<dyn PolicyRules>,
+        network: Arc<dyn PodNetwork>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             node: node.to_owned(),
             dns,
             cache,
             rules,
-            starting: Mutex::default(),
+            network,
             has_begun: AtomicBool::new(false),
             applied: AppliedRules::default(),
         })
@@ -78,6 +82,10 @@ impl PolicyNetwork {
         };
         let policies = subscribe(POLICIES);
         let mut whole: Option<Arc<Subscription>> = None;
+        let mut last = self.rules.load().await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "pods that the local store does not list lose their NetworkPolicy rules");
+            EnforcedPolicies::default()
+        });
         let (mut is_behind, mut repairs) = (false, super::repairs());
         loop {
             let WakeCause { has_ticked, is_woken } = self.applied.wait_or(&mut repairs).await;
@@ -96,7 +104,7 @@ impl PolicyNetwork {
                 is_behind = true;
                 continue;
             }
-            if !self.has_policies() {
+            if !self.has_policies() && last.table.pods.is_empty() {
                 whole = None;
             } else if whole.is_none() {
                 self.cache.keep::<PodDirectory>();
@@ -109,7 +117,7 @@ impl PolicyNetwork {
             if !whole.as_ref().is_none_or(is_here) {
                 continue;
             }
-            let outcome = self.rules.set(&self.table(&self.cache.snapshot())).await;
+            let outcome = self.enforce(&mut last).await;
             is_behind = outcome.is_err();
             match outcome {
                 Ok(()) => {
@@ -135,19 +143,21 @@ impl PolicyNetwork {
         self.cache.snapshot().list(id::NETWORK_POLICIES, None).next().is_some()
     }
 
-    fn table(&self, snapshot: &Snapshot) -> PolicyTable {
-        let starting: Vec<(Arc<Object>, Vec<IpAddr>)> = {
-            let mut starting = self.starting.lock();
-            starting.retain(|uid, _| snapshot.by_uid(uid).is_some_and(|pod| policies::addresses_of(pod).is_empty()));
-            let found =
-                |(uid, addresses): (&String, &Vec<IpAddr>)| Some((snapshot.by_uid(uid).cloned()?, addresses.clone()));
-            starting.iter().filter_map(found).collect()
-        };
-        policies::table(snapshot, &PolicyScope { node: &self.node, dns: self.dns, starting: &starting })
+    /// Enforces the current policies. `last` becomes what the kernel has.
+    async fn enforce(&self, last: &mut EnforcedPolicies) -> Result<(), Error> {
+        let wanted = kept::enforced(&self.cache.snapshot(), &self.node, self.dns, &self.network.attached_pods(), last);
+        self.rules.set(&wanted.table).await?;
+        if wanted != *last
+            && let Err(error) = self.rules.save(&wanted).await
+        {
+            tracing::warn!(%error, "failed to record the NetworkPolicy rules for the next node process");
+        }
+        *last = wanted;
+        Ok(())
     }
 
     /// Returns when the rules for a pod are in force.
-    async fn protect(&self, uid: &str, addresses: &[IpAddr]) -> Result<(), Error> {
+    async fn protect(&self, uid: &str) -> Result<(), Error> {
         let in_force = async {
             if !self.has_begun.load(Ordering::SeqCst) {
                 self.applied.reached().await;
@@ -159,7 +169,6 @@ impl PolicyNetwork {
             while self.cache.snapshot().by_uid(uid).is_none() {
                 tokio::time::sleep(GATHER).await;
             }
-            self.starting.lock().insert(uid.to_owned(), addresses.to_vec());
             self.applied.reached().await;
         };
         let outcome = tokio::time::timeout(PATIENCE, in_force).await;
@@ -179,6 +188,8 @@ pub struct GuardedNetwork {
 pub struct Guards {
     /// At its beginning.
     pub policies: Arc<PolicyNetwork>,
+    /// At its beginning, too.
+    pub boundary: Arc<BoundaryNetwork>,
     /// Before it gets an address, if encryption is required.
     pub encryption: PodEncryption,
     /// At its end.
@@ -201,8 +212,9 @@ impl PodNetwork for GuardedNetwork {
         // A static pod cannot wait for the API. Policies apply once its mirror pod has the address.
         let is_static = shoal_plan::pod::static_pod::is_static_uid(&pod.pod_uid);
         let has_policies = !pod.host_network && !is_static && !path_test::is_running(&pod.pod_uid);
-        if let Some(guards) = self.guards.get().filter(|_| has_policies) {
-            guards.policies.protect(&pod.pod_uid, &attached.ips).await?;
+        if let Some(guards) = self.guards.get().filter(|_| !pod.host_network) {
+            let policies = async { if has_policies { guards.policies.protect(&pod.pod_uid).await } else { Ok(()) } };
+            tokio::try_join!(policies, guards.boundary.cover(&pod.pod_uid, has_policies))?;
         }
         Ok(attached)
     }
@@ -218,7 +230,12 @@ impl PodNetwork for GuardedNetwork {
     }
 
     async fn detach(&self, pod_uid: &str) -> Result<(), Error> {
-        self.inner.detach(pod_uid).await
+        let outcome = self.inner.detach(pod_uid).await;
+        if let Some(guards) = self.guards.get() {
+            guards.boundary.wake();
+            guards.policies.applied.wake.notify_one();
+        }
+        outcome
     }
 
     async fn repair(&self) -> Result<(), Error> {

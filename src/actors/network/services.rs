@@ -86,6 +86,7 @@ impl ServiceNetwork {
         let wake = Arc::clone(&self.applied.wake);
         let inbox = self.cache.subscribe(FOLLOWS, move || wake.notify_one());
         let table = ServiceTable::new(self.dns.map(own_dns).unwrap_or_default());
+        let table = table.with_default_balancer(!self.live.current().network.cloud.is_external());
         let (mut programmed, mut is_behind) = (Programmed { table, location: None }, false);
         let mut health = self.edge.is_none().then(|| HealthPorts::new(SocketSet::default(), self.world.clone()));
         let mut repairs = super::repairs();

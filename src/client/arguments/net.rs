@@ -47,7 +47,7 @@ pub struct NetTraceFlags {
     /// How to reach the API
     #[command(flatten)]
     pub client: ClientFlags,
-    /// Source pod, as NAME or pod/NAME
+    /// Source pod, as NAME or pod/NAME, or the IP address of an outside machine
     #[arg(value_name = "POD")]
     pub pod: String,
     /// Destination: a DNS name or an IP address, and a port

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::Protocol;
 use shoal_model::Cidr;
 
@@ -16,7 +18,7 @@ pub const PROXY_MARK: u32 = 0x1000;
 pub const ENDPOINT_MARK: u32 = 0x80;
 
 /// What a node lets through.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyTable {
     /// Pods of this node that a policy is about, by address. All others are open.
     pub pods: BTreeMap<IpAddr, Isolation>,
@@ -30,11 +32,19 @@ pub struct PolicyTable {
     pub is_proxy_selected: bool,
 }
 
+/// A table and the pods that it was computed for. The next node process reads it from the run directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnforcedPolicies {
+    pub table: PolicyTable,
+    /// The UIDs of the pods that were attached; empty if the table is.
+    pub pods: BTreeSet<String>,
+}
+
 /// A set of pods, by the selectors that choose them, and the port's name where it is about ports.
 pub type PeerName = Arc<str>;
 
 /// What of a pod's traffic is let through; `None` for a direction in which no policy is about it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Isolation {
     /// To the pod.
     pub ingress: Option<BTreeSet<Allowed>>,
@@ -47,7 +57,7 @@ pub struct Isolation {
 }
 
 /// Packets that are let through.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Allowed {
     /// From or to whom.
     pub peer: PolicyPeer,
@@ -56,7 +66,7 @@ pub struct Allowed {
 }
 
 /// The other side.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PolicyPeer {
     /// Everybody.
     Anybody,
@@ -67,7 +77,7 @@ pub enum PolicyPeer {
 }
 
 /// Ports of the side that is connected to.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ports {
     /// All, of every protocol.
     All,

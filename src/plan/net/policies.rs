@@ -3,6 +3,7 @@
 //! Rooms: `rules` from a policy's rules to what lets a packet through, `peers` the pods that rules may name,
 //! `proxy` the identity of the built-in proxy, `reach` checks for a single pod.
 
+pub mod kept;
 pub mod peers;
 pub mod proxy;
 pub mod reach;
@@ -22,7 +23,9 @@ use crate::{backend, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::CollectTree as _;
-pub use shoal_node::net::policies::{Allowed, Isolation, PROXY_MARK, PeerName, PolicyPeer, PolicyTable, Ports};
+pub use shoal_node::net::policies::{
+    Allowed, EnforcedPolicies, Isolation, PROXY_MARK, PeerName, PolicyPeer, PolicyTable, Ports,
+};
 
 /// Where the table is for.
 #[derive(Clone)]

@@ -1,8 +1,10 @@
 //! Describes each hop of a pod's connection: the DNS query, the name, the Service and the NetworkPolicies.
 //!
-//! `lookup` resolves names and `path` follows packets. The dashboard parses the lines in `web/src/cluster/trace.ts`.
+//! `lookup` resolves names, `path` follows packets, and `outside` traces a source that is an address. The dashboard
+//! parses the lines in `web/src/cluster/trace.ts`.
 
 mod lookup;
+mod outside;
 mod path;
 
 use std::net::{IpAddr, SocketAddr};
@@ -12,6 +14,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 pub use self::path::service_table;
 use self::path::{MAX_ENDPOINTS, PacketPath, TracedClient, TracedHop, declared_ports};
+use super::boundary::{self, ALLOW_LINK_LOCAL, ROUTED_FROM};
 use super::names::zone_of;
 use super::policies::proxy;
 use super::policies::reach::{self, DNS_PORT, NamespacePolicies};
@@ -19,6 +22,7 @@ use super::tunnels::{TunnelPath, TunnelReport};
 use super::wireguard::TunnelStage;
 use super::{Protocol, dns_service};
 use crate::Snapshot;
+use crate::cluster::defaults::ClosedDefault;
 use crate::pod::etc;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -70,7 +74,11 @@ pub fn trace_visible(
     is_visible: &dyn Fn(&ObjectKey) -> bool,
 ) -> PacketTrace {
     let Some(client) = TracedClient::find(snapshot, pod) else {
-        return PacketTrace { lines: vec![missing_pod_line(&pod.name)], ..PacketTrace::default() };
+        let lines = match pod.name.trim_matches(['[', ']']).parse() {
+            Ok(source) => outside::trace(snapshot, domain, &pod.namespace, source, packet.to),
+            Err(_) => vec![missing_pod_line(&pod.name)],
+        };
+        return PacketTrace { lines, ..PacketTrace::default() };
     };
     let node = client.node;
     let own: Vec<String> = client.addresses.iter().map(ToString::to_string).collect();
@@ -88,6 +96,7 @@ pub fn trace_visible(
         } else if client.can_send_to(address) {
             let path = client.follow((address, packet.port), packet.protocol);
             writer.write_path(&path, packet.protocol);
+            writer.explain_boundary(address, packet);
             checked += path.hops.len().max(1);
             total += path.endpoints.max(1);
         } else {
@@ -205,6 +214,29 @@ impl TraceWriter<'_> {
             if let Some(pod) = hop.receiver.filter(|pod| !is_hidden && (self.is_visible)(&pod.key)) {
                 self.check_port(pod, hop.target.1, protocol, owner.is_some());
             }
+        }
+    }
+
+    /// Names the restrictions that apply to `address` whatever the policies are.
+    fn explain_boundary(&mut self, address: IpAddr, packet: TracedPacket<'_>) {
+        let snapshot = self.client.snapshot;
+        if outside::is_closed(snapshot) && outside::is_private(snapshot, address) {
+            self.remark(format!("note: machines outside the cluster reach this destination only from {ROUTED_FROM}"));
+        }
+        let is_restricted = |pod: &Arc<Object>| {
+            !boundary::allows_link_local(snapshot, &pod.key.namespace)
+                && pod.view::<Pod>().is_ok_and(|pod| !reach::uses_host_network(&pod))
+        };
+        if packet.protocol == Protocol::Tcp
+            && packet.port != DNS_PORT
+            && boundary::link_local_ranges().any(|range| range.contains(address))
+            && ClosedDefault::LinkLocal.is_in_force(snapshot)
+            && self.client.pod.is_some_and(is_restricted)
+        {
+            self.remark(format!(
+                "warning: the connection is refused unless the pod's node has {address}, because the namespace lacks \
+                 the label {ALLOW_LINK_LOCAL}=true"
+            ));
         }
     }
 

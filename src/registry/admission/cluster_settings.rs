@@ -12,7 +12,9 @@ use crate::identity::Identity;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};
+use shoal_plan::net::boundary::ROUTED_FROM;
 use shoal_plan::rights::{Access, Rights};
+use shoal_store::level;
 use shoal_view::ObjectCache;
 
 /// The admission plugin.
@@ -31,14 +33,26 @@ impl Admission for ProtectSettings {
         request.resource.id == id::CONFIG_MAPS && request.namespace == NAMESPACE && request.name == NAME
     }
 
-    async fn validate(&self, request: &AdmissionRequest<'_>, _: &Value) -> Result<(), Status> {
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
         let identity = request.identity;
         if identity.is_controller() || is_cluster_admin(&self.objects, identity) {
-            return Ok(());
+            return check_level(request, object);
         }
         let reason = "only cluster administrators may change the cluster settings";
         Err(Status::forbidden("", id::CONFIG_MAPS.plural, NAME, reason))
     }
+}
+
+/// Older nodes do not know `network.routed_from`. A new cluster has level 0 until its first node has started.
+fn check_level(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+    let value = |config_map: &Value| config_map.get("data")?.get(ROUTED_FROM).cloned();
+    let is_early = (1..level::CLOSED_DEFAULTS).contains(&request.store.level());
+    if is_early && value(object).is_some() && value(object) != request.old.and_then(value) {
+        let needed = level::CLOSED_DEFAULTS;
+        let reason = format!("{ROUTED_FROM} needs feature level {needed}; upgrade all nodes and finalize the upgrade");
+        return Err(Status::forbidden("", id::CONFIG_MAPS.plural, NAME, &reason));
+    }
+    Ok(())
 }
 
 /// Whether `identity` is in `system:masters` or has the permissions of `cluster-admin`.

@@ -93,7 +93,7 @@ fn is_own_name(name: &str) -> bool {
     DIRECTORIES.contains(&name)
         || ["balancer-addresses", "control.sock", "cri", "down-requested", "fence", "ns.next"].contains(&name)
         || name.starts_with("edge.")
-        || ["wg.pid", "wg.sock"].contains(&name)
+        || ["policies.json", "policies.new", "wg.pid", "wg.sock"].contains(&name)
 }
 
 fn is_empty(directory: &Path) -> io::Result<bool> {

@@ -10,7 +10,7 @@ mod ports;
 pub(crate) mod relocate;
 mod repair;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -20,14 +20,17 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rtnetlink::Handle;
+use shoal_node::net::boundary::{AttachedPod, Boundary};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
+use super::boundary::BoundaryRules;
 use super::firewall::HostFirewall;
 use super::ipam::{Allocation, Ipam};
 pub use super::options::{ApiAddress, NetworkOptions, TrafficOptions};
 use super::owner;
 use super::routes::{self, tunnel_name};
+use super::services::conntrack;
 use super::{IpFamily, PodAddresses, PodAttachment, PodNetwork, link, sysctl};
 use crate::Error;
 use crate::netns::{self, NamespaceKind};
@@ -57,6 +60,7 @@ pub struct BridgeNetwork {
     filter: AsyncMutex<()>,
     turns: Semaphore,
     source_check: SourceCheck,
+    boundary: BoundaryRules,
     firewall: HostFirewall,
     /// Calls for one pod wait for each other.
     pods: Mutex<BTreeMap<String, Arc<AsyncMutex<()>>>>,
@@ -101,6 +105,7 @@ impl BridgeNetwork {
             filter: AsyncMutex::new(()),
             turns: Semaphore::new(PARALLEL),
             source_check,
+            boundary: BoundaryRules::new(&options),
             firewall,
             pods: Mutex::default(),
             options,
@@ -136,6 +141,7 @@ impl BridgeNetwork {
             .and(nft::apply(&IpFamily::ALL.map(|family| nft::drop_table(family, &options.nft_table)).concat()).await);
         outcome = outcome.and(KeptTable::destroy(&options.nft_table).await);
         outcome = outcome.and(KeptTable::destroy(&options.policies()).await);
+        outcome = outcome.and(BoundaryRules::destroy(options).await);
         outcome = outcome.and(HostFirewall::new(options).close().await);
         let _ = std::fs::remove_dir(&dir);
         outcome.map(|()| true)
@@ -288,7 +294,7 @@ impl PodNetwork for BridgeNetwork {
     async fn repair_rules(&self) -> Result<(), Error> {
         let repaired = self.source_check.repair().await.and(self.mend_filter().await);
         self.firewall.reconcile().await;
-        repaired
+        repaired.and(self.boundary.repair().await)
     }
 
     fn host_ports(&self) -> Vec<super::HostPort> {
@@ -297,6 +303,22 @@ impl PodNetwork for BridgeNetwork {
 
     async fn attached(&self) -> Result<Vec<String>, Error> {
         Ok(self.ipam.lock().uids().into_iter().collect())
+    }
+
+    fn attached_pods(&self) -> Vec<AttachedPod> {
+        self.ipam.lock().attached_pods()
+    }
+
+    async fn set_boundary(&self, boundary: Boundary) -> Result<(), Error> {
+        self.boundary.set(boundary).await
+    }
+
+    async fn has_boundary(&self) -> bool {
+        self.boundary.is_applied().await
+    }
+
+    async fn connections(&self) -> Result<BTreeSet<(IpAddr, IpAddr)>, Error> {
+        netns::in_thread(conntrack::address_pairs).await
     }
 
     async fn connect(&self, pod_uid: &str, port: u16) -> Result<TcpStream, Error> {

@@ -14,7 +14,7 @@ mod record;
 mod result;
 mod select;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use shoal_world::task::{spawn_blocking, spawn_bounded};
+use shoal_node::net::boundary::{AttachedPod, Boundary};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -202,6 +203,22 @@ impl PodNetwork for ChainedNetwork {
 
     async fn attached(&self) -> Result<Vec<String>, Error> {
         self.plugins.bridge.attached().await
+    }
+
+    fn attached_pods(&self) -> Vec<AttachedPod> {
+        self.plugins.bridge.attached_pods()
+    }
+
+    async fn set_boundary(&self, boundary: Boundary) -> Result<(), Error> {
+        self.plugins.bridge.set_boundary(boundary).await
+    }
+
+    async fn has_boundary(&self) -> bool {
+        self.plugins.bridge.has_boundary().await
+    }
+
+    async fn connections(&self) -> Result<BTreeSet<(IpAddr, IpAddr)>, Error> {
+        self.plugins.bridge.connections().await
     }
 
     async fn connect(&self, pod_uid: &str, port: u16) -> Result<TcpStream, Error> {

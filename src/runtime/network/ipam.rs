@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use shoal_model::CollectTree as _;
+use shoal_node::net::boundary::AttachedPod;
 use shoal_node::net::routes::{Mac, mac};
 
 use super::{HostPort, IpFamily, IpRanges, PodAttachment, Protocol};
@@ -141,6 +142,16 @@ impl Ipam {
         let on_disk = fs::read_dir(&self.dir).into_iter().flatten().filter_map(Result::ok);
         let names = on_disk.filter_map(|entry| entry.file_name().into_string().ok());
         names.chain(self.records.keys().cloned()).collect_tree()
+    }
+
+    /// The pods that have addresses.
+    pub fn attached_pods(&self) -> Vec<AttachedPod> {
+        let pod = |(uid, record): (&String, &Allocation)| AttachedPod {
+            uid: uid.clone(),
+            namespace: record.namespace.clone(),
+            addresses: record.addresses().collect(),
+        };
+        self.records.iter().filter(|(_, record)| record.address.is_some()).map(pod).collect()
     }
 
     /// Every host port with the pod address behind it.

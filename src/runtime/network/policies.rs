@@ -9,14 +9,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::{fs, io};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_node::net::policies::{Allowed, PROXY_MARK, PolicyPeer, PolicyTable, Ports};
+use shoal_node::net::policies::{Allowed, EnforcedPolicies, PROXY_MARK, PolicyPeer, PolicyTable, Ports};
 
-use super::Protocol;
 use super::options::NetworkOptions;
 use super::routes::wireguard_name;
+use super::{Cidr, Protocol};
 use crate::Error;
 use crate::nft::kept::{Contents, Definition, Element, KeptTable};
 use crate::nft::{FAMILIES, NEIGHBOUR_DISCOVERY, NftFamily};
@@ -40,12 +42,26 @@ pub trait PolicyRules: Send + Sync + 'static {
     /// # Errors
     /// Where the kernel refuses.
     async fn repair(&self) -> Result<bool, Error>;
+
+    /// Records the policies for the next node process. The record does not outlive a reboot, and neither do pods.
+    ///
+    /// # Errors
+    /// If the run directory cannot be written.
+    async fn save(&self, policies: &EnforcedPolicies) -> Result<(), Error>;
+
+    /// Reads the last record; empty if there is none.
+    ///
+    /// # Errors
+    /// If the record cannot be read or decoded.
+    async fn load(&self) -> Result<EnforcedPolicies, Error>;
 }
 
 /// The kernel's nftables.
 pub struct KernelPolicies {
     table: KeptTable,
     names: Mutex<Names>,
+    /// The file of [`PolicyRules::save`].
+    record: PathBuf,
 }
 
 /// Short names for long texts: that of a text stays for as long as it is used.
@@ -59,7 +75,8 @@ struct Names {
 impl KernelPolicies {
     /// Changes nothing yet: what an earlier process left is obeyed on. The cluster's DNS is answered for at `dns`.
     pub fn new(options: &NetworkOptions, dns: Option<SocketAddr>) -> Self {
-        Self { table: KeptTable::new(options.policies(), frame(options, dns)), names: Mutex::default() }
+        let table = KeptTable::new(options.policies(), frame(options, dns));
+        Self { table, names: Mutex::default(), record: options.run.join("policies.json") }
     }
 }
 
@@ -72,6 +89,23 @@ impl PolicyRules for KernelPolicies {
 
     async fn repair(&self) -> Result<bool, Error> {
         self.table.repair().await
+    }
+
+    async fn save(&self, policies: &EnforcedPolicies) -> Result<(), Error> {
+        // The run directory is in memory, so this does not block.
+        let temporary = self.record.with_extension("new");
+        let written = serde_json::to_vec(policies).map_err(io::Error::other).and_then(|bytes| {
+            fs::write(&temporary, bytes)?;
+            fs::rename(&temporary, &self.record)
+        });
+        written.map_err(|error| Error::System(format!("failed to write {}: {error}", self.record.display())))
+    }
+
+    async fn load(&self) -> Result<EnforcedPolicies, Error> {
+        match fs::read(&self.record).and_then(|bytes| serde_json::from_slice(&bytes).map_err(io::Error::other)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(EnforcedPolicies::default()),
+            read => read.map_err(|error| Error::System(format!("failed to read {}: {error}", self.record.display()))),
+        }
     }
 }
 
@@ -280,9 +314,11 @@ impl Names {
             PolicyPeer::Anybody => String::new(),
             PolicyPeer::Block(range, _) if range.family() != family.family => return None,
             PolicyPeer::Block(range, except) => {
-                let parts: Vec<String> = except.iter().map(|part| format!("{ip} {other} != {part} ")).collect();
+                // A rule has at most 128 expressions, so the exceptions are one set.
+                let parts: Vec<String> = Cidr::apart(except.iter().copied()).iter().map(Cidr::to_string).collect();
+                let parts = (!parts.is_empty()).then(|| format!("{ip} {other} != {{ {} }} ", parts.join(", ")));
                 let range = if range.prefix() == 0 { String::new() } else { format!("{ip} {other} {range} ") };
-                range + &parts.concat()
+                range + &parts.unwrap_or_default()
             }
             PolicyPeer::Pods(name) => format!("{ip} {other} @{} ", self.of("pods", family, name)),
         };

@@ -50,6 +50,21 @@ pub struct ServiceFacts {
     /// How `balancer` relates to the built-in proxy. The edge process does not need it.
     #[serde(skip)]
     pub proxy: ProxyRelation,
+    /// Who implements its load balancer. The edge process does not need it.
+    #[serde(skip)]
+    pub balancer_owner: BalancerOwner,
+}
+
+/// Who implements the load balancer of a Service.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum BalancerOwner {
+    /// The built-in controller.
+    BuiltIn,
+    /// The Service has no class, and the built-in controller has not assigned an address.
+    Unassigned,
+    /// Another controller.
+    #[default]
+    Other,
 }
 
 /// A port of a service.
@@ -137,6 +152,16 @@ pub enum ProxyRelation {
 }
 
 impl ServiceFacts {
+    /// The source ranges of the node ports. They are empty under another load balancer, which connects to those ports.
+    /// `is_default_balancer` is true if no cloud serves the Services without a class.
+    pub fn node_port_sources(&self, is_default_balancer: bool) -> &[Cidr] {
+        match self.balancer_owner {
+            BalancerOwner::BuiltIn => &self.sources,
+            BalancerOwner::Unassigned if is_default_balancer => &self.sources,
+            BalancerOwner::Unassigned | BalancerOwner::Other => &[],
+        }
+    }
+
     /// Whether an endpoint may get new connections. If they can be held, that is better than a pod that is stopping.
     pub fn admits(&self, endpoint: &EndpointFacts) -> bool {
         self.hold.is_none() || !endpoint.terminating

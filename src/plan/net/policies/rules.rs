@@ -1,7 +1,7 @@
 //! From the rules of policies to what lets a packet through.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -29,6 +29,8 @@ pub struct RuleReader<'a> {
     dns: Option<IpAddr>,
     peers: BTreeMap<PeerName, BTreeSet<IpAddr>>,
     named: BTreeMap<PeerName, BTreeSet<(IpAddr, Protocol, u16)>>,
+    /// The result of [`Self::source_block`] for each block.
+    source_blocks: BTreeMap<(Cidr, Vec<Cidr>), Vec<PolicyPeer>>,
 }
 
 /// Whose ports a rule is about.
@@ -43,7 +45,7 @@ pub enum Direction<'a> {
 impl<'a> RuleReader<'a> {
     /// Reads rules as of a snapshot.
     pub fn new(snapshot: &'a Snapshot, pods: [&'a PodDirectory; 2], dns: Option<IpAddr>) -> Self {
-        Self { snapshot, pods, dns, peers: BTreeMap::new(), named: BTreeMap::new() }
+        Self { snapshot, pods, dns, peers: BTreeMap::new(), named: BTreeMap::new(), source_blocks: BTreeMap::new() }
     }
 
     /// The pods that rules have named so far.
@@ -61,8 +63,16 @@ impl<'a> RuleReader<'a> {
     ) -> Vec<Allowed> {
         let mut allowed = Vec::new();
         let everybody = [NetworkPolicyPeer::default()];
+        let mut sides = Vec::new();
         for peer in if peers.is_empty() { &everybody[..] } else { peers } {
-            let Some(side) = self.peer(namespace, peer) else { continue };
+            match (self.peer(namespace, peer), direction) {
+                (Some(PolicyPeer::Block(range, except)), Direction::To(_)) => {
+                    sides.extend(self.source_block(range, except));
+                }
+                (side, _) => sides.extend(side),
+            }
+        }
+        for side in sides {
             if ports.is_empty() {
                 allowed.push(Allowed { peer: side, ports: Ports::All });
                 continue;
@@ -125,6 +135,25 @@ impl<'a> RuleReader<'a> {
         allowed
     }
 
+    /// In the encrypted tunnel, a node's packets come from the address of its bridge. A block of an ingress rule
+    /// therefore matches that address if it contains the node, and does not if it excepts the node.
+    fn source_block(&mut self, range: Cidr, except: Vec<Cidr>) -> Vec<PolicyPeer> {
+        let block = (range, except);
+        if let Some(sides) = self.source_blocks.get(&block) {
+            return sides.clone();
+        }
+        let NodeBridges { added, removed } = NodeBridges::of(self.snapshot, range, &block.1);
+        let except = block.1.iter().copied().chain(removed.into_iter().map(Cidr::single)).collect();
+        let mut sides = vec![PolicyPeer::Block(range, except)];
+        if !added.is_empty() {
+            let name: PeerName = format!("bridges of nodes in {block:?}").into();
+            self.peers.insert(name.clone(), added);
+            sides.push(PolicyPeer::Pods(name));
+        }
+        self.source_blocks.insert(block, sides.clone());
+        sides
+    }
+
     /// A node's source address depends on the route to the pod. A block that contains one of them
     /// therefore admits that node's proxy from the others of the same family too.
     fn proxies_in(&mut self, block: &IPBlock) -> Option<PolicyPeer> {
@@ -135,7 +164,8 @@ impl<'a> RuleReader<'a> {
         let others = self.peers.entry(name.clone()).or_insert_with(|| {
             let nodes = snapshot.nodes().all().filter(|(_, node)| proxy::source_addresses(node).any(contains));
             let addresses = nodes.flat_map(|(_, node)| proxy::source_addresses(node));
-            addresses.filter(|address| range.family().has(*address) && !contains(*address)).collect_tree()
+            let others = addresses.filter(|address| range.family().has(*address) && !contains(*address));
+            others.chain(NodeBridges::of(snapshot, range, &except).removed).collect_tree()
         });
         (!others.is_empty()).then_some(PolicyPeer::Pods(name))
     }
@@ -208,6 +238,34 @@ impl<'a> RuleReader<'a> {
         }
         self.named.insert(name.clone(), found);
         name
+    }
+}
+
+/// The bridge addresses for which a block's verdict differs from that for their nodes.
+#[derive(Default)]
+struct NodeBridges {
+    /// The block contains the node, but not the bridge.
+    added: BTreeSet<IpAddr>,
+    /// The block contains the bridge, but excepts the node.
+    removed: BTreeSet<IpAddr>,
+}
+
+impl NodeBridges {
+    fn of(snapshot: &Snapshot, range: Cidr, except: &[Cidr]) -> Self {
+        let is_excepted = |address: IpAddr| except.iter().any(|part| part.contains(address));
+        let contains = |address: IpAddr| range.contains(address) && !is_excepted(address);
+        let mut bridges = Self::default();
+        for (_, node) in snapshot.nodes().all() {
+            let pods = node.pod_cidrs.into_iter().flatten().find(|pods| pods.family() == range.family());
+            let Some(bridge) = pods.and_then(|pods| pods.nth(1)) else { continue };
+            let mut own = node.addresses.iter().map(SocketAddr::ip).chain(node.internal.iter().copied());
+            if own.clone().any(contains) {
+                bridges.added.extend(Some(bridge).filter(|bridge| !contains(*bridge)));
+            } else if own.any(is_excepted) {
+                bridges.removed.extend(Some(bridge).filter(|bridge| contains(*bridge)));
+            }
+        }
+        bridges
     }
 }
 

@@ -6,13 +6,14 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::balancer::proxy_relation;
+use super::balancer::{POOL_CLASS, condition, proxy_relation};
 use crate::net::Protocol;
 use crate::net::hold::service_hold;
 use crate::select;
 use shoal_kube::address;
 use shoal_kube::object::Object;
 use shoal_model::Cidr;
+use shoal_node::net::services::facts::BalancerOwner;
 pub use shoal_node::net::services::facts::{EndpointFacts, PortFacts, ServiceFacts, SliceFacts, SlicePort};
 
 /// Seconds for which a client stays with an endpoint where the service does not say, as Kubernetes has it.
@@ -32,6 +33,7 @@ const HEADLESS: &str = "service.kubernetes.io/headless";
 pub fn read_service(object: &Object) -> Option<ServiceFacts> {
     let service: Service = object.typed().ok()?;
     let proxy = proxy_relation(&service);
+    let balancer_owner = balancer_owner(&service);
     let spec = service.spec.unwrap_or_default();
     let kind = spec.type_.as_deref().unwrap_or("ClusterIP");
     let created = object.meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second());
@@ -63,8 +65,18 @@ pub fn read_service(object: &Object) -> Option<ServiceFacts> {
         is_delegated: select::label(object, PROXY_NAME).is_some(),
         hold: service_hold(object).map(Box::new),
         proxy,
+        balancer_owner,
         ports: spec.ports.iter().flatten().filter_map(port).collect(),
     })
+}
+
+fn balancer_owner(service: &Service) -> BalancerOwner {
+    match service.spec.as_ref().and_then(|spec| spec.load_balancer_class.as_deref()) {
+        Some(POOL_CLASS) => BalancerOwner::BuiltIn,
+        Some(_) => BalancerOwner::Other,
+        None if condition(service).is_some() => BalancerOwner::BuiltIn,
+        None => BalancerOwner::Unassigned,
+    }
 }
 
 fn aliases(object: &Object) -> impl Iterator<Item = &str> {

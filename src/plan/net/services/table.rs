@@ -30,6 +30,8 @@ pub struct ServiceTable {
     own: BTreeMap<Frontend, Arc<Backends>>,
     fronts: BTreeMap<Frontend, BTreeMap<Claim, Arc<Backends>>>,
     services: BTreeMap<ObjectKey, Vec<(Frontend, Claim)>>,
+    /// Whether Shoal is the load balancer of the Services without a class.
+    is_default_balancer: bool,
 }
 
 /// Of several services at one address that has it whose cluster address it is, else the oldest: whether it is an address from outside,
@@ -45,10 +47,18 @@ impl ServiceTable {
         Self { own, ..Self::default() }
     }
 
+    /// Sets whether Shoal is the load balancer of the Services without a class. Their source ranges then cover their
+    /// node ports even before they have an address.
+    #[must_use]
+    pub fn with_default_balancer(self, is_default_balancer: bool) -> Self {
+        Self { is_default_balancer, ..self }
+    }
+
     /// Takes over what a service is now, and gives what that changes.
     pub fn update(&mut self, key: &ObjectKey, services: &Services, place: &NodeLocation) -> Changed {
         let facts = services.get(key);
-        let wanted = facts.map(|facts| fronts(key, facts, services, place)).unwrap_or_default();
+        let wanted = facts.map(|facts| fronts(key, facts, services, place, self.is_default_balancer));
+        let wanted = wanted.unwrap_or_default();
         let old = self.services.remove(key).unwrap_or_default();
         let touched: BTreeSet<Frontend> =
             old.iter().map(|(front, _)| *front).chain(wanted.keys().copied()).collect_tree();
@@ -121,6 +131,7 @@ fn fronts(
     facts: &ServiceFacts,
     services: &Services,
     place: &NodeLocation,
+    is_default_balancer: bool,
 ) -> BTreeMap<Frontend, Arc<Backends>> {
     if facts.is_delegated {
         return delegated_fronts(facts);
@@ -161,6 +172,7 @@ fn fronts(
             address.is_unspecified() || !place.reserved.contains(&SocketAddr::new(*address, *port))
         };
         for (address, number, sources) in outside.iter().filter(is_free) {
+            let sources = if address.is_unspecified() { facts.node_port_sources(is_default_balancer) } else { sources };
             add(Clients::Any, *address, *number, facts.outside_local, sources);
             if facts.outside_local {
                 add(Clients::Cluster, *address, *number, false, sources);

@@ -154,7 +154,11 @@ impl<'a> TracedClient<'a> {
             clients.flat_map(|clients| addresses.map(|address| Frontend { clients, address, protocol, port }));
         let (service, backends) = fronts.find_map(|front| Some((services.owner(&front)?, services.lead(&front)?)))?;
         let is_admitted = |own: IpAddr| backends.sources.iter().any(|range| range.contains(own));
-        if !(self.is_on_host || backends.sources.is_empty() || self.source(address).is_some_and(is_admitted)) {
+        let is_client_admitted = match relay {
+            Some(_) => node_sources(self.snapshot, self.node).into_iter().any(is_admitted),
+            None => self.is_on_host || self.source(address).is_some_and(is_admitted),
+        };
+        if !(backends.sources.is_empty() || is_client_admitted) {
             return Some(PacketPath::stopped(service.clone(), "excludes the pod by loadBalancerSourceRanges: dropped"));
         }
         let targets = if backends.proxy == ProxyRole::Serves { vec![front] } else { backends.targets.clone() };

@@ -34,6 +34,8 @@ const LABELS: u16 = 22;
 const STATUS_MASK: u16 = 26;
 /// `IPS_SEEN_REPLY` and `IPS_DST_NAT`.
 const ANSWERED_AND_TRANSLATED: u32 = 0x22;
+/// `IPS_SEEN_REPLY`.
+const ANSWERED: u32 = 0x02;
 /// `IPS_DST_NAT`.
 const TRANSLATED: u32 = 0x20;
 /// `IPS_SRC_NAT`.
@@ -93,6 +95,19 @@ fn tcp_connection(entry: &[u8]) -> Option<TrackedConnection> {
     let state = *attribute(attribute(attribute(entry, PROTOCOL_STATE)?, 1)?, 1)?.first()?;
     let endpoint = tuple(attribute(entry, REPLY)?)?.from.0;
     Some(TrackedConnection { id: number(ID)?, service: there.to.into(), endpoint, is_open: state <= LAST_OPEN_STATE })
+}
+
+/// The source and the original destination of each tracked connection. Blocks while the kernel walks its table.
+///
+/// A TCP connection counts only if it was answered. A UDP flow, such as one to a log collector, may never be.
+pub fn address_pairs() -> Result<BTreeSet<(IpAddr, IpAddr)>, Error> {
+    let read = |entry: &[u8]| {
+        let status = u32::from_be_bytes(*attribute(entry, STATUS)?.first_chunk()?);
+        let there = tuple(attribute(entry, ORIGINAL)?)?;
+        (status & ANSWERED != 0 || there.protocol == Protocol::Udp.number()).then_some((there.from.0, there.to.0))
+    };
+    let found = open().and_then(|socket| dump(&socket, 0, &[], &read)).map(|pairs| pairs.into_iter().collect_tree());
+    found.map_err(|error| Error::System(format!("failed to read the conntrack table: {error}")))
 }
 
 /// A TCP connection whose destination was translated, and whose SYN has no reply yet.

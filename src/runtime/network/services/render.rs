@@ -24,6 +24,7 @@ pub fn frame(options: &ServiceOptions) -> String {
     let mut text = String::new();
     for family in &FAMILIES {
         sets(&mut text, family);
+        node_port_guard(&mut text, family, options);
     }
     text.push_str("  chain refuse {\n    meta l4proto tcp reject with tcp reset\n    reject\n  }\n");
     hook(&mut text, "guard", "filter hook prerouting priority dstnat - 10", |text, NftFamily { suffix, ip, .. }| {
@@ -36,13 +37,15 @@ pub fn frame(options: &ServiceOptions) -> String {
                 "    meta l4proto {protocol} {place} @guarded{suffix} {client} != @allowed{suffix}_{protocol} drop"
             );
         }
+        let node_port = "meta l4proto . th dport @port_guarded";
+        let _ = writeln!(text, "    meta nfproto ipv{suffix} {node_port}{suffix} jump node_port_guard{suffix}");
         // The mark opens the host's firewall, so no listener but the proxy's may cause it.
         let _ = writeln!(text, "    {place} @proxied{suffix} socket mark {PROXY_MARK} meta mark set {PROXY_MARK}");
     });
     text.push_str("  chain ahead_of_proxy {\n");
     FAMILIES.iter().for_each(|family| leads(&mut text, family, inside(family, options).as_deref(), ""));
     text.push_str("  }\n");
-    hook(&mut text, "prerouting", "nat hook prerouting priority dstnat + 1", |text, family| {
+    hook(&mut text, "prerouting", "nat hook prerouting priority dstnat + 2", |text, family| {
         keep_own(text, family, options);
         let _ = writeln!(text, "    {} goto ahead_of_proxy", is_ahead_of_proxy(family));
         // Nor does a service take a port from whoever else listens on the machine.
@@ -98,6 +101,7 @@ fn sets(text: &mut String, NftFamily { suffix, ip, address, .. }: &NftFamily) {
     declare(format!("map port_none{suffix}"), by_port);
     declare(format!("map sticky{suffix}"), &by_front);
     declare(format!("set guarded{suffix}"), &front);
+    declare(format!("set port_guarded{suffix}"), "type inet_proto . inet_service");
     declare(format!("set proxied{suffix}"), &front);
     declare(format!("set ahead{suffix}"), &front);
     declare(format!("set closed{suffix}"), &format!("{front}; flags dynamic,timeout"));
@@ -107,8 +111,24 @@ fn sets(text: &mut String, NftFamily { suffix, ip, address, .. }: &NftFamily) {
             format!("set allowed{suffix}_{protocol}"),
             &format!("type {address} . inet_service . {address}; flags interval"),
         );
+        declare(
+            format!("set port_allowed{suffix}_{protocol}"),
+            &format!("type inet_service . {address}; flags interval"),
+        );
         declare(format!("map port_sticky{suffix}_{protocol}"), "type inet_service : verdict");
     }
+}
+
+/// Drops the packets to a node port from outside its source ranges. A program of the host that has the port keeps it.
+fn node_port_guard(text: &mut String, family: &NftFamily, options: &ServiceOptions) {
+    let NftFamily { suffix, ip, .. } = family;
+    let _ = writeln!(text, "  chain node_port_guard{suffix} {{\n    iifname \"lo\" return");
+    text.push_str("    fib daddr type != local return\n");
+    let _ = writeln!(text, "    {} socket wildcard 0-1 return", of_machine(family, options));
+    for protocol in PROTOCOLS {
+        let _ = writeln!(text, "    {protocol} dport . {ip} saddr != @port_allowed{suffix}_{protocol} drop");
+    }
+    text.push_str("  }\n");
 }
 
 /// Matches what is not for a load balancer's address: that belongs to its service, whoever listens at every address of the machine.
@@ -297,13 +317,14 @@ pub fn elements(front: &Frontend, lead: &Backends) -> BTreeSet<Element> {
             add(format!("port_sticky{suffix}_{protocol}"), front.port.to_string(), verdict);
         }
     }
-    if !lead.sources.is_empty() && port.is_empty() {
-        add(format!("guarded{suffix}"), key.clone(), String::new());
+    if !lead.sources.is_empty() {
+        add(format!("{port}guarded{suffix}"), key.clone(), String::new());
+        let address = if port.is_empty() { format!("{} . ", front.address) } else { String::new() };
         for range in lead.sources.iter().filter(|range| range.network().is_ipv4() == front.address.is_ipv4()) {
             let whole = range.prefix() == if range.network().is_ipv4() { 32 } else { 128 };
             let range = if whole { range.network().to_string() } else { range.to_string() };
-            let set = format!("allowed{suffix}_{protocol}");
-            add(set, format!("{} . {} . {range}", front.address, front.port), String::new());
+            let set = format!("{port}allowed{suffix}_{protocol}");
+            add(set, format!("{address}{} . {range}", front.port), String::new());
         }
     }
     elements

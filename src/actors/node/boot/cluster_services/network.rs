@@ -9,11 +9,13 @@ use super::ClusterServices;
 use crate::edge_probe::{EdgeProbe, NoEdge};
 use crate::edge_process::{DnsProbe, EdgeHandle, EdgeLauncher, EdgeSupervisor, binary_identity};
 use crate::network::applied::AppliedRules;
+use crate::network::boundary::BoundaryNetwork;
 use crate::network::drain::{RulesOfNode, ServiceExit, ServiceRulesReached};
 use crate::network::encryption::{PodEncryption, TunnelDriver, TunnelSources};
 use crate::network::hold::{ConnectionHolder, HoldServices};
 use crate::network::host::HostChecks;
 use crate::network::ingress::IngressNode;
+use crate::network::outside_sources::OutsideSources;
 use crate::network::policies::{Guards, PolicyNetwork};
 use crate::network::services::{BUCKETS, ServiceNetwork};
 use crate::network::tunnel_reports;
@@ -28,6 +30,7 @@ use shoal_edge::sockets::SocketSet;
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::identity::LiveIdentity;
 use shoal_mesh::router::Protocol as _;
+use shoal_plan::cluster::cloud::CloudProvider;
 
 /// The machine's own list of name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -109,6 +112,40 @@ impl ClusterServices<'_> {
         [supervisor.child(), checks.child(), ingress.child()]
     }
 
+    /// The tasks of the Service rules, the policies and the boundary. Pods wait for the last two.
+    fn rules(&self, core: &Core, mesh: &Mesh, encryption: &PodEncryption, mut services: Child) -> Vec<Child> {
+        let network = &self.settings.network;
+        let sources = OutsideSources {
+            node: self.settings.name.clone(),
+            cluster_cidr: self.place.cluster_cidr,
+            cache: core.cache.clone(),
+            network: self.network.clone(),
+            executor: core.agent.clone(),
+        };
+        let mut children = vec![sources.child()];
+        if let Some(rules) = self.policies.clone() {
+            let dns = network.dns_address(self.place.service_cidr);
+            let policies = PolicyNetwork::new(&self.settings.name, dns, core.cache.clone(), rules, self.network.clone());
+            // Before the tunnel's guard is written again, so that a restart interrupts no admitted connection.
+            self.tunnels.admit_routed(&network.routed_from);
+            let is_routed_by_cloud = network.cloud == CloudProvider::ExternalWithRoutes;
+            let boundary =
+                BoundaryNetwork::new(core.cache.clone(), self.network.clone(), self.tunnels.clone(), is_routed_by_cloud);
+            let exit = ServiceExit {
+                cache: core.cache.clone(),
+                store: core.registry.store().clone(),
+                mesh: mesh.clone(),
+                peers: self.settings.mesh.peers,
+                within: network.drain_wait,
+            };
+            services = boundary.delay(services);
+            children.extend([boundary.clone().child(), encryption.delay(policies.clone().child())]);
+            let _ = self.guards.set(Guards { policies, boundary, encryption: encryption.clone(), exit });
+        }
+        children.push(encryption.delay(services));
+        children
+    }
+
     /// Where services lead from this node, and what they are called.
     pub(super) fn service_network(&self, core: &Core, mesh: &Mesh, identity: &LiveIdentity) -> Vec<Child> {
         let (network, sockets) = (&self.settings.network, self.dns.lock().take());
@@ -146,20 +183,9 @@ impl ClusterServices<'_> {
         let edge = sockets.zip(edge).map(|(sockets, edge)| self.edge(core, sockets, edge, identity.clone()));
         let encryption = self.encryption(core, mesh);
         let edge = edge.map(|[supervisor, checks, ingress]| [encryption.delay(supervisor), checks, ingress]);
-        let policies = self.policies.clone().map(|rules| {
-            let policies = PolicyNetwork::new(&self.settings.name, known, core.cache.clone(), rules);
-            let exit = ServiceExit {
-                cache: core.cache.clone(),
-                store: core.registry.store().clone(),
-                mesh: mesh.clone(),
-                peers: self.settings.mesh.peers,
-                within: network.drain_wait,
-            };
-            let _ = self.guards.set(Guards { policies: policies.clone(), encryption: encryption.clone(), exit });
-            encryption.delay(policies.child())
-        });
+        let rules = self.rules(core, mesh, &encryption, services.child());
         let sleep = crate::sleep::mesh_child(&core.autoscalers, mesh);
-        let children = [encryption.delay(services.child()), holder.child(), encryption.child()];
-        children.into_iter().chain(edge.into_iter().flatten()).chain(policies).chain(sleep).collect()
+        let children = [holder.child(), encryption.child()];
+        rules.into_iter().chain(children).chain(edge.into_iter().flatten()).chain(sleep).collect()
     }
 }
