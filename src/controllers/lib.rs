@@ -112,6 +112,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(rbac::pod_security::DelegatedNamespaces),
         Box::new(OwnIngressClass),
         Box::new(IngressStatus),
+        Box::new(networking::boundary::NetworkBoundary),
         Box::new(networking::gateway::Gateways),
         Box::new(ServiceRanges { range: cluster.service_range }),
         Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone(), cloud: cluster.cloud }),

@@ -1,5 +1,6 @@
 //! Controllers of `networking.k8s.io`.
 
+pub mod boundary;
 pub mod gateway;
 pub mod ingress_class;
 pub mod ingress_status;

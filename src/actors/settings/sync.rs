@@ -328,7 +328,12 @@ impl SettingsSync {
         let voters = self.store.members().into_iter().filter(|replica| replica.standing != ReplicaRole::Learner);
         let values = |name: &str| {
             let node = snapshot.get(&ObjectKey::new(id::NODES, "", name))?;
-            let local = if name == self.base.name { self.local_values() } else { NodeSettingsReport::of(node)?.local };
+            let mut local =
+                if name == self.base.name { self.local_values() } else { NodeSettingsReport::of(node)?.local };
+            // Older nodes do not know the setting.
+            if self.store.level() < shoal_store::level::CLOSED_DEFAULTS {
+                local.remove(shoal_plan::net::boundary::ROUTED_FROM);
+            }
             Some((node.uid().to_owned(), local))
         };
         voters.map(|replica| values(&replica.node)).collect()

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use rtnetlink::Handle;
-use shoal_model::IpFamily;
+use shoal_model::{Cidr, IpFamily};
 use shoal_node::net::wireguard::{PeerChange, TunnelProbe, TunnelRoute, TunnelStage};
 use tokio::sync::{OnceCell, watch};
 
@@ -69,6 +69,9 @@ pub trait Tunnels: Send + Sync + 'static {
 
     /// A probe that cannot be sent counts as lost.
     async fn send_probes(&self, probes: &[TunnelProbe]);
+
+    /// Lets these outside networks connect to pods in plain text, from the next [`Self::route`] on.
+    fn admit_routed(&self, _ranges: &[Cidr]) {}
 
     /// Waits for a reply to a probe, and returns its source address. Cancel safe.
     async fn probe_reply(&self) -> IpAddr;
@@ -188,6 +191,10 @@ impl Tunnels for HostTunnels {
         if let Some(prober) = prober {
             prober.send(probes);
         }
+    }
+
+    fn admit_routed(&self, ranges: &[Cidr]) {
+        *self.routes.routed_from.lock() = Cidr::apart(ranges.iter().copied());
     }
 
     async fn probe_reply(&self) -> IpAddr {

@@ -32,6 +32,8 @@ pub struct GuardRules<'a> {
     pub port: u16,
     /// The MTU of the device.
     pub mtu: u32,
+    /// The outside networks that may connect to pods in plain text. They do not overlap.
+    pub routed_from: &'a [Cidr],
     /// Whether the stage is `Require`. Otherwise encryption is being switched on or off.
     pub is_required: bool,
 }
@@ -51,6 +53,11 @@ impl GuardRules<'_> {
         let mut add = |set: &str, key: String, value: String| contents.elements.insert(Element::new(set, key, value));
         for address in self.options.node_addresses.iter().filter(|address| family.has(**address)) {
             add("own", address.to_string(), String::new());
+        }
+        for range in self.routed_from.iter().filter(|range| range.family() == family) {
+            // As `nft` lists it.
+            let is_single = range.network() == range.last();
+            add("routed", if is_single { range.network().to_string() } else { range.to_string() }, String::new());
         }
         for peer in peers {
             let is_listed = peer.is_encrypted && !self.is_required;
@@ -87,6 +94,7 @@ impl GuardRules<'_> {
   set verified {{ type {address}; }}
   set encrypted {{ type {address}; flags interval; }}
   set host_ports {{ type {address} . inet_service; flags interval; }}
+  set routed {{ type {address}; flags interval; }}
   set paused {{ type inet_proto; flags dynamic,timeout; }}
   map sources {{ type {address} : {address}; }}
   chain encrypt {{
@@ -145,6 +153,7 @@ impl GuardRules<'_> {
     iifname "{device}" goto from_tunnel
     {required}iifname "{bridge}" accept
     {required}{ip} saddr {cluster} iifname != "lo" drop
+    {required}{ip} saddr @routed {ip} saddr != @nodes accept
     {required}{ip} daddr {cluster} iifname != "lo" drop
   }}
   chain decrypted {{
@@ -269,11 +278,12 @@ impl GuardRules<'_> {
     oifname "{device}" goto into_tunnel
     oifname "{bridge}" accept
     meta mark & {TUNNEL_MARK} != 0 {ip} daddr @nodes oifname != "lo" drop
-    {required}{ip} saddr {cluster} oifname != "lo" drop
     {required}{ip} daddr {cluster} oifname != "lo" drop
     # A connection stays off other links also after its peer's address was removed.
     {required}ct direction original ct mark & {OPENED_MARK} != 0 oifname != "lo" drop
     {required}ct mark & {TUNNEL_MARK} != 0 iifname != "{device}" oifname != "lo" drop
+    {required}{ip} daddr @routed {ip} daddr != @nodes ct direction reply accept
+    {required}{ip} saddr {cluster} oifname != "lo" drop
     # VXLAN routes its outer packet by the mark of the inner one.
     {switching}meta mark set meta mark & {other_marks}
   }}

@@ -44,6 +44,8 @@ pub struct TunnelRoutes {
     options: NetworkOptions,
     port: u16,
     state: Mutex<State>,
+    /// The setting `network.routed_from`, without overlaps.
+    pub routed_from: parking_lot::Mutex<Vec<Cidr>>,
 }
 
 #[derive(Default)]
@@ -62,6 +64,7 @@ struct Input {
     peers: Option<Vec<TunnelRoute>>,
     /// The index of the device, if it is up and the bridge exists.
     device: Option<u32>,
+    routed_from: Vec<Cidr>,
 }
 
 #[derive(Default)]
@@ -75,7 +78,7 @@ struct FamilyState {
 impl TunnelRoutes {
     /// Changes nothing yet. `port` is the UDP port of the device.
     pub fn new(options: &NetworkOptions, port: u16) -> Self {
-        Self { options: options.clone(), port, state: Mutex::default() }
+        Self { options: options.clone(), port, state: Mutex::default(), routed_from: parking_lot::Mutex::default() }
     }
 
     /// The MTU of the device. It allows for an outer IPv6 header, because a peer's endpoint can change its family.
@@ -104,6 +107,7 @@ impl TunnelRoutes {
             is_required: stage == TunnelStage::Require,
             peers: peers.map(<[TunnelRoute]>::to_vec),
             device: device.map(|device| device.header.index),
+            routed_from: self.routed_from.lock().clone(),
         };
         if state.applied.as_ref().is_some_and(|(applied, due)| *applied == input && Instant::now() < *due) {
             return Ok(());
@@ -184,6 +188,7 @@ impl TunnelRoutes {
             gateway,
             port: self.port,
             mtu: self.mtu(),
+            routed_from: &input.routed_from,
             is_required: input.is_required,
         };
         outcome.and(state.write_guard(host, &rules, input.peers.as_deref()).await)?;
