@@ -114,7 +114,8 @@ impl Chains {
             return;
         };
         let direct = format!("oifname != \"{}\" {unlisted}", tunnel_name(&options.bridge, *family));
-        for sender in ["fib saddr type local".to_owned(), format!("ct label {}", connection_label(&options.nft_table))] {
+        for sender in ["fib saddr type local".to_owned(), format!("ct label {}", connection_label(&options.nft_table))]
+        {
             let _ = writeln!(self.sources, "    {direct} {sender} snat {ip} to {own}");
         }
     }

@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_world::task::{spawn_blocking, spawn_bounded};
 use shoal_node::net::boundary::{AttachedPod, Boundary};
+use shoal_world::task::{spawn_blocking, spawn_bounded};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex as AsyncMutex;
 

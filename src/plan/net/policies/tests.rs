@@ -104,6 +104,7 @@ fn rules_become_what_is_let_through() {
         &["10.244.0.2 in [192.0.2.0/24-[Cidr { network: 192.0.2.9, prefix: 32 }] Tcp 8080-8080, \
            192.0.2.0/24-[Cidr { network: 192.0.2.9, prefix: 32 }] Udp 9000-9010, \
            10.244.0.5 Tcp 8080-8080, 10.244.0.5 Udp 9000-9010, \
+           10.244.0.1+10.244.1.1 Tcp 8080-8080, 10.244.0.1+10.244.1.1 Udp 9000-9010, \
            10.244.0.3+10.244.1.4 Tcp 8080-8080, 10.244.0.3+10.244.1.4 Udp 9000-9010] out [open] dns {}"],
     );
     check(
@@ -164,4 +165,52 @@ fn proxy_is_admitted_by_its_identity_or_by_an_address_of_its_node() {
             assert_eq!(table.ingress(pod, sources[1], Protocol::Tcp, 8080), Some(false), "the node's other traffic");
         }
     }
+}
+
+#[test]
+fn ip_block_treats_the_bridge_address_like_its_node() {
+    // The other node's address, its bridge, and one of its pods.
+    let sources = ["192.0.2.2", "10.244.1.1", "10.244.1.4"].map(|address| address.parse::<IpAddr>().unwrap());
+    let pod = "10.244.0.2".parse().unwrap();
+    for (block, expect) in [
+        (json!({ "cidr": "192.0.2.2/32" }), [true, true, false]),
+        (json!({ "cidr": "192.0.2.0/24", "except": ["192.0.2.2/32"] }), [false, false, false]),
+        (json!({ "cidr": "0.0.0.0/0", "except": ["10.244.0.0/16"] }), [true, true, false]),
+        (json!({ "cidr": "0.0.0.0/0", "except": ["192.0.2.0/24"] }), [false, false, true]),
+        (json!({ "cidr": "10.244.0.0/16" }), [false, true, true]),
+    ] {
+        let peers = json!([{ "ipBlock": block }]);
+        let table = shop(&[json!({ "podSelector": {}, "ingress": [{ "from": peers }], "egress": [{ "to": peers }] })]);
+        assert_eq!(sources.map(|from| table.ingress(pod, from, Protocol::Tcp, 80) == Some(true)), expect, "{block}");
+        let [_, to_bridge, to_pod] = sources.map(|to| table.egress(pod, to, Protocol::Tcp, 80));
+        assert_eq!(to_bridge, to_pod, "the tunnel does not change a destination: {block}");
+    }
+}
+
+#[test]
+fn policies_keep_applying_to_a_pod_that_the_store_does_not_list() {
+    let [db, web, far] = ["10.244.0.2", "10.244.0.3", "10.244.1.4"].map(|address| address.parse::<IpAddr>().unwrap());
+    let attached = |uid: &str| {
+        [(uid, db), ("shop-web", web)].map(|(uid, address)| crate::net::boundary::AttachedPod {
+            uid: uid.to_owned(),
+            namespace: None,
+            addresses: vec![address],
+        })
+    };
+    let mut old = Snapshot::default();
+    pod(&mut old, "shop", "web", "10.244.0.3");
+    let without_policy = old.clone();
+    let spec = json!({ "podSelector": {}, "ingress": [{ "from": [{ "podSelector": {} }] }] });
+    put(&mut old, id::NETWORK_POLICIES, "shop", "own", json!({}), json!({ "spec": spec }));
+    let mut current = old.clone();
+    pod(&mut current, "shop", "db", "10.244.0.2");
+    let before = kept::enforced(&current, "here", None, &attached("shop-db"), &EnforcedPolicies::default());
+    let saved: EnforcedPolicies = serde_json::from_value(json!(before)).unwrap();
+
+    assert_eq!(kept::enforced(&old, "here", None, &attached("shop-db"), &saved), before);
+    let table = kept::enforced(&without_policy, "here", None, &attached("shop-db"), &saved).table;
+    assert_eq!([web, far].map(|from| table.ingress(db, from, Protocol::Tcp, 80)), [Some(true), Some(false)]);
+    let table = kept::enforced(&old, "here", None, &attached("successor"), &saved).table;
+    assert_eq!(table.ingress(db, far, Protocol::Tcp, 80), None, "another pod has the address now");
+    assert_eq!(table.ingress(web, db, Protocol::Tcp, 80), Some(false));
 }

@@ -251,3 +251,20 @@ fn external_ips_of_one_family_share_their_backends() {
     assert!(Arc::ptr_eq(first, second));
     assert_eq!((first.targets.len(), ipv6.targets.len()), (1, 0));
 }
+
+#[test]
+fn source_ranges_cover_node_ports_only_under_the_built_in_load_balancer() {
+    for (class, is_default_balancer, is_covered) in
+        [(None, true, true), (None, false, false), (Some("shoal.dev/l2"), false, true), (Some("a/b"), true, false)]
+    {
+        let ranges = json!(["192.0.2.0/24"]);
+        let object =
+            service(json!({ "type": "LoadBalancer", "loadBalancerClass": class, "loadBalancerSourceRanges": ranges }));
+        let mut services = Services::default();
+        services.put(&object);
+        let mut table = ServiceTable::default().with_default_balancer(is_default_balancer);
+        table.update(&object.key, &services, &place(&[]));
+        let guarded: Vec<_> = table.all().map(|(front, backends)| (front.port, !backends.sources.is_empty())).collect();
+        assert_eq!(guarded, [(30080, is_covered), (80, false)], "{class:?}");
+    }
+}

@@ -125,12 +125,17 @@ impl ClusterServices<'_> {
         let mut children = vec![sources.child()];
         if let Some(rules) = self.policies.clone() {
             let dns = network.dns_address(self.place.service_cidr);
-            let policies = PolicyNetwork::new(&self.settings.name, dns, core.cache.clone(), rules, self.network.clone());
+            let policies =
+                PolicyNetwork::new(&self.settings.name, dns, core.cache.clone(), rules, self.network.clone());
             // Before the tunnel's guard is written again, so that a restart interrupts no admitted connection.
             self.tunnels.admit_routed(&network.routed_from);
             let is_routed_by_cloud = network.cloud == CloudProvider::ExternalWithRoutes;
-            let boundary =
-                BoundaryNetwork::new(core.cache.clone(), self.network.clone(), self.tunnels.clone(), is_routed_by_cloud);
+            let boundary = BoundaryNetwork::new(
+                core.cache.clone(),
+                self.network.clone(),
+                self.tunnels.clone(),
+                is_routed_by_cloud,
+            );
             let exit = ServiceExit {
                 cache: core.cache.clone(),
                 store: core.registry.store().clone(),
