@@ -79,6 +79,7 @@ fn capture_finds_markers_only_with_encryption_off() {
     let capture = Capture::start(&segment, &outside);
     wait_all_open(&flows);
     capture.assert_plain(&flows);
+    a.machine.shoal(&["config", "set", "network.routed_from", &format!("{},{}", outside.ip, outside.ipv6())]);
     for (socket, inbox) in &plain {
         wait_until(&format!("a plain packet from {socket:?}"), PATIENCE, || same(is_delivered(socket, inbox), true));
     }
