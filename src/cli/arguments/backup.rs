@@ -117,6 +117,9 @@ pub struct RestoreFlags {
     /// Continue even if a node's trash cannot keep overwritten or newer volume data
     #[arg(long)]
     pub accept_data_loss: bool,
+    /// Restore the backup of an encrypted cluster even if this cluster does not encrypt pod traffic
+    #[arg(long, conflicts_with = "abandon")]
+    pub accept_plain_text: bool,
     /// Give up an interrupted restore: controllers resume on the objects as they are
     #[arg(long, conflicts_with_all = ["file", "dry_run", "keys", "output", "backup", "map_node", "overwrite_volumes"])]
     #[arg(conflicts_with_all = ["newest_volumes", "accept_data_loss"])]
