@@ -16,9 +16,8 @@ description: |
 overrides:
   deb: { depends: [nftables (>= 1.0.0)] }
   rpm: { depends: [nftables >= 1.0.0] }
-recommends: [ca-certificates, kmod]
-# For network.encryption on a kernel without WireGuard.
-suggests: [wireguard-go]
+# wireguard-go encrypts pod traffic if the kernel lacks WireGuard.
+recommends: [ca-certificates, kmod, wireguard-go]
 umask: 0o022
 contents:
   - { src: root/bin/shoal, dst: /usr/bin/shoal }

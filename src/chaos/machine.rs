@@ -54,7 +54,9 @@ impl Machine {
     /// Where its settings cannot be written.
     pub fn new(plot: Plot, scenario: &Scenario, program: PathBuf) -> Result<Self, Failure> {
         let config = plot.dir.join("config.toml");
-        let text = format!("runtime = \"{}\"\n[network]\nbridge = \"{}\"\n", scenario.runtime.word(), plot.bridge);
+        // The traffic stays on this machine, which may lack WireGuard.
+        let network = format!("[network]\nbridge = \"{}\"\nencryption = \"off\"\n", plot.bridge);
+        let text = format!("runtime = \"{}\"\n{network}", scenario.runtime.word());
         std::fs::write(&config, text)?;
         let settings = scenario.settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let run =

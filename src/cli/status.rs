@@ -141,7 +141,8 @@ fn print(report: &StatusReport, apps: &ApplicationHealth, nodes: &[&NodeSummary]
     directories::print(report);
     report.settings.iter().for_each(|notice| println!("Setting   {notice}"));
     report.only_links.iter().for_each(|link| println!("Network   {link}"));
-    report.network.iter().for_each(|warning| println!("Network   {warning}"));
+    let notes = report.network.iter().filter(|warning| !report.verdict.reasons.contains(warning));
+    notes.for_each(|warning| println!("Network   {warning}"));
     report.audit.iter().for_each(|notice| println!("Audit     {notice}"));
     task_lines(&report.tasks).iter().for_each(|line| println!("{line}"));
     if !report.quorum.me.is_empty() {

@@ -71,7 +71,7 @@ async fn print_paths(session: &Session, node: &str, flags: &MembersFlags) -> Res
         eprintln!("warning: {problem}");
     }
     if text(&report, "/stage") == "off" {
-        eprintln!("node {node} does not encrypt pod traffic; see the setting network.encryption");
+        eprintln!("node {node} has no tunnels: it is the only node, or network.encryption is off");
     } else {
         print!("{}", paths_table(&report, system::now()).render(flags.no_headers));
     }

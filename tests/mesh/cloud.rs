@@ -5,7 +5,10 @@ use super::harness::{Machine, PATIENCE, Segment, same, wait_until};
 #[test]
 fn a_cloud_initialises_nodes_and_serves_balancers_without_a_class() {
     let segment = Segment::new();
-    let mut nodes = Machine::cluster(&segment, 2, |machine| machine.set("SHOAL_NETWORK_CLOUD_PROVIDER", "external"));
+    let mut nodes = Machine::cluster(&segment, 2, |machine| {
+        machine.set("SHOAL_NETWORK_CLOUD_PROVIDER", "external");
+        machine.set("SHOAL_NETWORK_ENCRYPTION", "off");
+    });
     let addresses = r#"{"status":{"addresses":[{"type":"ExternalIP","address":"192.0.2.7"}]}}"#;
     for node in &nodes {
         let object = format!("node/{}", node.name);

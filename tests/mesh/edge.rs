@@ -93,9 +93,12 @@ fn dns_and_ingress_are_served_without_the_node_process_and_across_a_handover() {
 #[test]
 fn the_probe_reaches_an_edge_process_by_direct_routes_and_through_the_tunnel() {
     // With a cloud provider, routes use VXLAN even on a shared link.
-    for provider in ["none", "external"] {
+    for (provider, encryption) in [("none", "off"), ("external", "off"), ("none", "wireguard")] {
         let segment = Segment::new();
-        let mut nodes = Machine::cluster(&segment, 2, |node| node.set("SHOAL_NETWORK_CLOUD_PROVIDER", provider));
+        let mut nodes = Machine::cluster(&segment, 2, |node| {
+            node.set("SHOAL_NETWORK_CLOUD_PROVIDER", provider);
+            node.set("SHOAL_NETWORK_ENCRYPTION", encryption);
+        });
         let (mut away, mut leader) = (nodes.pop().unwrap(), nodes.pop().unwrap());
         let range: shoal::model::Cidr = leader.field("node/n1", ".spec.podCIDR").parse().unwrap();
         let probe = |from: &Machine, name: &'static str| {
@@ -105,7 +108,9 @@ fn the_probe_reaches_an_edge_process_by_direct_routes_and_through_the_tunnel() {
             })
         };
         let has_route = || same(leader.run("ip", &["route", "show", &range.to_string()])?.trim().is_empty(), false);
-        wait_until("the route", PATIENCE, has_route);
+        if encryption == "off" {
+            wait_until("the route", PATIENCE, has_route);
+        }
         wait_until("the probe is answered", PATIENCE, || same(probe(&leader, "n1"), true));
         away.kill_node_process();
         // After a restart, gossip knows nothing about the other node; its route must stay.

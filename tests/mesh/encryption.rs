@@ -235,7 +235,7 @@ fn occupy_port(machine: &Machine) -> UdpSocket {
 }
 
 /// Creates a directory with links to all other programs in `PATH`.
-fn path_without_wireguard(parent: &Path) -> String {
+pub(super) fn path_without_wireguard(parent: &Path) -> String {
     let directory = parent.join("bin");
     std::fs::create_dir(&directory).unwrap();
     let path = std::env::var("PATH").unwrap();

@@ -18,8 +18,20 @@ fn restrict_link(machine: &Machine) {
 
 #[test]
 fn three_nodes_pass_pod_traffic_on_links_with_mtu_1400_that_drop_foreign_sources() {
+    pass_traffic_on_restricted_links("off");
+}
+
+#[test]
+fn encrypted_pod_traffic_passes_links_with_mtu_1400_that_drop_foreign_sources() {
+    pass_traffic_on_restricted_links("wireguard");
+}
+
+fn pass_traffic_on_restricted_links(encryption: &str) {
     let segment = Segment::new();
-    let nodes = Machine::cluster(&segment, 3, |machine| restrict_link(machine));
+    let nodes = Machine::cluster(&segment, 3, |machine| {
+        machine.set("SHOAL_NETWORK_ENCRYPTION", encryption);
+        restrict_link(machine);
+    });
     let (api, text) = (&nodes[0], "x".repeat(60_000));
     for Machine { name, .. } in &nodes {
         api.apply(&format!(
@@ -40,7 +52,8 @@ fn three_nodes_pass_pod_traffic_on_links_with_mtu_1400_that_drop_foreign_sources
             wait_until(host, PATIENCE, || same(api.fetch(&from.name, host)?.len(), text.len()));
         }
         assert_eq!(from.curl(&[&format!("http://{pod}/")]).map(|body| body.len()), Ok(text.len()));
-        assert_eq!(from.run("ip", &["route", "show", "proto", "83"]).unwrap().matches(".vx").count(), 2);
+        let vxlan_routes = from.run("ip", &["route", "show", "proto", "83"]).unwrap().matches(".vx").count();
+        assert_eq!(vxlan_routes, if encryption == "off" { 2 } else { 0 });
         assert_eq!(api.kubectl(&["exec", &from.name, "--", "cat", "/sys/class/net/eth0/mtu"]).trim(), "1350");
     }
 }

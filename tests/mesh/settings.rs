@@ -101,7 +101,10 @@ fn replace_without(api: &Machine, object: &str, pointer: &str, key: &str) -> Res
 #[test]
 fn encryption_setting_needs_the_support_of_every_node() {
     let segment = Segment::new();
-    let a = Machine::found(&segment, "a", "hollow");
+    let mut a = Machine::new(&segment, "a", "hollow");
+    a.set("SHOAL_NETWORK_ENCRYPTION", "off");
+    a.up(&[]);
+    a.wait_usable();
     let mut b = Machine::tuned(&segment, "b", "hollow", "eligible = false");
     b.set(WIREGUARD_PORT, "6443");
     b.set("SHOAL_NETWORK_ENCRYPTION", "wireguard");
@@ -152,10 +155,7 @@ fn encryption_setting_needs_the_support_of_every_node() {
 #[test]
 fn encryption_record_of_a_removed_node_does_not_return() {
     let segment = Segment::new();
-    let mut a = Machine::new(&segment, "a", "hollow");
-    a.set("SHOAL_NETWORK_ENCRYPTION", "wireguard");
-    a.up(&[]);
-    a.wait_usable();
+    let a = Machine::found(&segment, "a", "hollow");
     let mut b = Machine::worker(&segment, "b", "hollow", &a);
     a.field("node/b", RECORD);
     b.kill_9();
@@ -174,17 +174,15 @@ fn encryption_record_of_a_removed_node_does_not_return() {
 #[test]
 fn encryption_setting_and_records_survive_other_writes() {
     let segment = Segment::new();
-    let mut a = Machine::new(&segment, "a", "hollow");
-    a.set("SHOAL_NETWORK_ENCRYPTION", "wireguard");
-    a.up(&[]);
-    a.wait_usable();
+    let mut a = Machine::found(&segment, "a", "hollow");
+    let _b = Machine::worker(&segment, "b", "hollow", &a);
     let is_on = |a: &Machine| {
         let stored =
             a.try_kubectl(&["-n=kube-system", "get", "cm/shoal-settings", r"-o=jsonpath={.data.network\.encryption}"])?;
         let record = a.try_kubectl(&["get", "node/a", &format!("-o=jsonpath={{{RECORD}}}")])?;
         same((stored.trim(), record.contains("require")), ("wireguard", true))
     };
-    wait_until("the first node's value is stored", PATIENCE, || is_on(&a));
+    wait_until("the default is stored", PATIENCE, || is_on(&a));
     for change in ["shoal.dev/wireguard=other", "shoal.dev/wireguard-"] {
         let written = a.kubectl(&["annotate", "node/a", "--overwrite", change, &format!("-o=jsonpath={{{RECORD}}}")]);
         assert!(written.contains("require"), "{change}: {written}");
@@ -203,7 +201,7 @@ fn encryption_setting_and_records_survive_other_writes() {
     a.shoal(&["config", "set", ENCRYPTION, "off"]);
     a.shoal(&["backup", "--plain", backup]);
     a.shoal(&["config", "unset", ENCRYPTION]);
-    wait_until("the voter's variable applies again", PATIENCE, || is_on(&a));
+    wait_until("the default applies again", PATIENCE, || is_on(&a));
 
     a.kill_9();
     a.set("SHOAL_NETWORK_ENCRYPTION", "off");

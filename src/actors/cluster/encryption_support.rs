@@ -106,7 +106,7 @@ impl Admission for RequireEncryptionSupport {
         let refuse = |reason: String| request.forbidden(object, &reason);
         // `kubectl replace --force` deletes the ConfigMap first.
         let old = request.old.map_or_else(|| self.is_enforced().then_some(WIREGUARD), value_of);
-        if !check_change(old, value_of(object), request.store.level()).map_err(refuse)? {
+        if !check_change(old, value_of(object), request.store.level()).map_err(refuse)? || self.is_single_node() {
             return Ok(());
         }
         self.survey(self.live_nodes(request)).await.map_err(refuse)
@@ -116,6 +116,12 @@ impl Admission for RequireEncryptionSupport {
 impl RequireEncryptionSupport {
     fn is_enforced(&self) -> bool {
         self.objects.snapshot().nodes().all().any(|(_, node)| !node.declared && stage_of(node) == TunnelStage::Require)
+    }
+
+    /// A single node needs no WireGuard. The join of a second one checks both.
+    fn is_single_node(&self) -> bool {
+        let snapshot = self.objects.snapshot();
+        self.objects.is_filled() && snapshot.nodes().all().filter(|(_, node)| node.has_pod_range()).count() == 1
     }
 
     /// A dead machine must not keep the traffic of all others in plain text, so it only causes a warning.

@@ -21,6 +21,7 @@ use shoal_plan::cluster::status::pods::{PodTally, TalliedPod};
 use shoal_plan::cluster::status::{
     EventStoreSummary, NodeSummary, QuorumContact, QuorumReport, RaftRole, StatusReport,
 };
+use shoal_plan::net::tunnels::encryption_warning;
 use shoal_store::{LOST_AFTER, ReplicaSurvey};
 
 /// Pods that are decoded before other tasks get a turn.
@@ -45,8 +46,10 @@ impl Members {
     pub(super) async fn status_report(&self, scope: PodScope) -> StatusReport {
         let snapshot = self.cache.snapshot();
         let is_encrypted = self.settings.current().network.wireguard.is_enabled;
-        let network = tunnel_reports::warnings(&self.mesh, snapshot.nodes(), is_encrypted);
-        let (report, network) = tokio::join!(self.health_report(scope), network);
+        let faults = tunnel_reports::faults(&self.mesh, &snapshot, is_encrypted);
+        let (mut report, faults) = tokio::join!(self.health_report(scope), faults);
+        report.verdict.degrade(&faults);
+        let network = encryption_warning(snapshot.nodes(), is_encrypted).into_iter().chain(faults).collect();
         let tunnels = if scope == PodScope::ThisNode { tunnel_reports::own(&self.mesh).await } else { None };
         StatusReport { network, tunnels, ..report }
     }

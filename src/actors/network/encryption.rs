@@ -27,7 +27,7 @@ use crate::executor::Executor;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 pub use driver::{DriverChannels, TunnelDriver, guard_at_start};
-pub use inputs::{TunnelInputs, TunnelSources};
+pub use inputs::{TunnelInputs, TunnelSources, has_other_nodes};
 use shoal_kube::resource::id;
 use shoal_plan::Follows;
 use shoal_plan::net::wireguard::TunnelRecord;

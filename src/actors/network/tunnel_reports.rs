@@ -21,10 +21,11 @@ use shoal_mesh::address::{Address, Class, Rejection};
 use shoal_mesh::handle::Mesh;
 use shoal_mesh::router::{Handler, Protocol};
 use shoal_mesh::sender::Senders;
-use shoal_model::{NodeId, json_text};
-use shoal_plan::cluster::directory::NodeDirectory;
+use shoal_model::{NodeId, SharedSort as _, json_text};
+use shoal_plan::Snapshot;
+use shoal_plan::cluster::settings::encryption_default;
 use shoal_plan::cluster::status::printable;
-use shoal_plan::net::tunnels::{TunnelPath, TunnelReport, encryption_warning};
+use shoal_plan::net::tunnels::{TunnelPath, TunnelReport, progress_of};
 use shoal_plan::net::wireguard::TunnelStage;
 
 /// How long a node is waited for.
@@ -68,18 +69,23 @@ pub fn add_to_members(members: &mut Value, report: &TunnelReport) {
     }
 }
 
-/// The warnings for `shoal status`. With encryption off, no other node is queried.
-pub async fn warnings(mesh: &Mesh, nodes: &NodeDirectory, is_enabled: bool) -> Vec<String> {
+/// The nodes that cannot encrypt and the pairs without a path. With encryption off, no other node is queried.
+pub async fn faults(mesh: &Mesh, snapshot: &Snapshot, is_enabled: bool) -> Vec<String> {
     let me: &str = &mesh.me().0;
+    let nodes = snapshot.nodes();
+    let others =
+        nodes.all().filter(|(name, node)| node.ready && &***name != me && (is_enabled || node.tunnel.is_some()));
+    let mut others: Vec<_> = others.collect();
+    // The nodes that delay a switch know its cause.
+    others.shared_sort_by_key(|(_, node)| progress_of(node));
     let mut requests = vec![request(mesh, me, true)];
-    for (name, node) in nodes.all() {
-        if requests.len() <= MAX_SURVEYED && node.ready && &**name != me && (is_enabled || node.tunnel.is_some()) {
-            requests.push(request(mesh, name, true));
-        }
+    for (name, _) in others.into_iter().take(MAX_SURVEYED) {
+        requests.push(request(mesh, name, true));
     }
     let reports = futures::future::join_all(requests).await;
-    let broken = reports.iter().flatten().filter_map(|report| report.warning(nodes)).map(|text| printable(&text));
-    encryption_warning(nodes, is_enabled).into_iter().chain(broken).collect()
+    let obstacle = if is_enabled { None } else { encryption_default::obstacle(snapshot) };
+    let broken = reports.iter().flatten().filter_map(|report| report.warning(nodes));
+    obstacle.into_iter().chain(broken).map(|text| printable(&text)).collect()
 }
 
 async fn request(mesh: &Mesh, node: &str, only_down: bool) -> Result<TunnelReport, Status> {
@@ -99,7 +105,7 @@ impl Protocol for TunnelReports {
     const VERSION: u16 = 1;
     /// On `Control`, the reports of a large cluster would delay liveness and the controllers.
     const CLASS: Class = Class::Watch;
-    /// Whether to list only the paths that are down.
+    /// Whether to list only the peers without a path.
     type Request = bool;
     /// A [`TunnelReport`] in JSON, so that releases can add fields.
     type Answer = String;
@@ -113,7 +119,7 @@ impl Protocol for TunnelReports {
 impl Handler<Self> for TunnelReports {
     async fn handle(&self, _: &NodeId, only_down: bool) -> Result<String, Rejection> {
         let mut report = self.0.borrow().clone();
-        report.peers.retain(|peer| !only_down || peer.path == TunnelPath::Down);
+        report.peers.retain(|peer| !only_down || peer.lacks_path());
         Ok(json!(report).to_string())
     }
 }

@@ -28,7 +28,7 @@ use super::{Core, Node, NodeParts, joining, rejoin, remembered};
 use crate::control::guard::ControllerGuard;
 use crate::agent::ImagePuller;
 use crate::agent::parts::NodeSettings as AgentSettings;
-use crate::network::encryption::guard_at_start;
+use crate::network::encryption::{guard_at_start, has_other_nodes};
 use crate::network::policies::GuardedNetwork;
 use crate::passthrough::PassThrough;
 use crate::service::Service as Task;
@@ -146,9 +146,6 @@ pub enum Error {
     /// The cluster's settings differ from those that this start began with. They are saved for the next start.
     #[error("the cluster settings have changed; start the node again to apply them")]
     SettingsChanged,
-    /// The first node lacks WireGuard. No cluster was founded.
-    #[error("network.encryption is \"wireguard\", but this node cannot encrypt: {0}")]
-    CannotEncrypt(String),
     /// Pods might send plain text, so none was started.
     #[error("failed to read or store the WireGuard state in the data directory")]
     PlainTextGuard(#[source] runtime::Error),
@@ -183,7 +180,8 @@ async fn start_node(settings: &NodeSettings, restarts: &Restarts) -> Result<Node
     let layers = layers.refreshed(&place, &store, &world).await?;
     let settings = &layers.settings;
     // Encryption may have been turned on while this node was down.
-    let plain = guard_at_start(&*ground.tunnels, settings.network.wireguard.is_enabled, &world).await;
+    let needs_tunnel = settings.network.wireguard.is_enabled && (place.is_new() || has_other_nodes(&store));
+    let plain = guard_at_start(&*ground.tunnels, needs_tunnel, &world).await;
     let link = platform::floating_link(settings)?;
     children.extend(Renumbering::child(settings, &place, &store, &body.mesh, restarts, &world));
     let guards = Arc::new(OnceLock::new());

@@ -129,10 +129,13 @@ impl SavedSettings {
     /// the default would, for example, withdraw the addresses of all load balancers.
     pub fn layer(&self, base: &NodeSettings, wanted: &SettingValues) -> LayeredSettings {
         let mut wanted = wanted.clone();
-        // A node cannot encrypt alone. `settings-sync` reports the difference from its own value.
-        if base.network.wireguard.is_enabled {
+        // Only the stored value turns encryption on, not the default or this node's file: a node cannot encrypt alone.
+        if base.network.wireguard.is_enabled && base.local.values.contains_key(encryption::SETTING) {
             wanted.entry(encryption::SETTING.to_owned()).or_insert_with(|| encryption::OFF.to_owned());
         }
+        let mut base = base.clone();
+        base.network.wireguard.is_enabled = false;
+        let base = &base;
         let apply = |values: &SettingValues| base.local.schema.apply(base, &self.fixed, values);
         let valid = |values: &SettingValues| {
             Some(LayeredSettings { settings: apply(values).ok()?, accepted: values.clone(), ignored: BTreeMap::new() })

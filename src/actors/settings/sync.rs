@@ -25,10 +25,10 @@ use shoal_plan::cluster::encryption;
 use shoal_plan::cluster::restore;
 use shoal_plan::cluster::settings::{
     self, FIXED, NAME, NAMESPACE, NodeSettingsReport, REPORT, SettingNotice, SettingProblem, SettingScope,
-    SettingValues, StoredSettings,
+    SettingValues, StoredSettings, encryption_default,
 };
 use shoal_registry::admission::PodSecuritySettings;
-use shoal_store::{ReplicaRole, Store};
+use shoal_store::{ReplicaRole, Store, level};
 use shoal_view::{ObjectCache, Stored as _, Watcher};
 use shoal_world::clock::Clock;
 use shoal_world::tick;
@@ -43,8 +43,9 @@ const REPLICA_INTERVAL: Duration = Duration::from_secs(2);
 const WORKER_INTERVAL: Duration = Duration::from_mins(1);
 /// How long a write may delay the next change. Without a quorum it could wait much longer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval between attempts to turn encryption on for the voters' files. Each attempt queries all nodes.
-const ENCRYPTION_RETRY: Duration = Duration::from_secs(30);
+/// The interval between attempts to turn encryption on, and the timeout of one. Each attempt queries all nodes.
+const ENCRYPTION_RETRY: Duration = Duration::from_secs(5);
+const ENCRYPTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of notices in a report, and of characters in each of their values.
 const MAX_NOTICES: usize = 48;
 const MAX_CHARACTERS: usize = 500;
@@ -83,7 +84,8 @@ struct Progress {
     report: NodeSettingsReport,
     is_unsaved: bool,
     early_turns: u8,
-    encryption_tried: Option<Instant>,
+    /// The time and the cause of the last failure to turn encryption on.
+    encryption_failure: Option<(Instant, String)>,
 }
 
 /// The ConfigMap in the local store; `None` if it is missing or cannot be decoded. The flag is true if a value was
@@ -128,7 +130,12 @@ pub fn pending_restart(base: &NodeSettings, started: &SettingValues, now: &Setti
 
 fn value_in_force(base: &NodeSettings, accepted: &SettingValues, key: &str) -> String {
     let value = accepted.get(key).or_else(|| base.local.values.get(key).map(|local| &local.value));
-    value.cloned().unwrap_or_else(|| base.local.schema.default_of(key))
+    value.cloned().unwrap_or_else(|| value_if_unset(base, key))
+}
+
+/// The default of `network.encryption` applies only once the leader has stored it.
+fn value_if_unset(base: &NodeSettings, key: &str) -> String {
+    if key == encryption::SETTING { encryption::OFF.to_owned() } else { base.local.schema.default_of(key) }
 }
 
 /// Trusts the OIDC issuers of `settings`. Returns the errors of those that were left out.
@@ -181,13 +188,17 @@ impl SettingsSync {
             progress.early_turns += 1;
             return STARTING_INTERVAL;
         }
-        self.enable_encryption(progress).await;
+        // The published report may be that of an earlier process, with another file.
+        if NodeSettingsReport::of(&node).is_some_and(|report| report.local == self.local_values()) {
+            self.store_encryption(progress).await;
+        }
         match read(&self.store) {
             Some((config_map, ..)) => self.process(progress, StoredSettings::read(&config_map), node.uid()),
             // The leader runs an older release, or has not created the ConfigMap yet.
             None if progress.processed.is_none() => progress.report = self.plain_report(&self.base.live().current()),
             None => {}
         }
+        progress.report.encryption_obstacle = progress.encryption_failure.as_ref().map(|(_, cause)| cause.clone());
         if progress.is_unsaved {
             progress.is_unsaved = progress.saved.save(&self.base.data).is_err();
         }
@@ -272,7 +283,9 @@ impl SettingsSync {
         let notice = |key: &String| {
             let scope = schema.scope(key).filter(|scope| *scope != SettingScope::Node)?;
             let local = value_in_force(&self.base, &SettingValues::new(), key);
-            let cluster = fixed.get(key).or(stored.values.get(key)).cloned().unwrap_or_else(|| schema.default_of(key));
+            let cluster = fixed.get(key).or(stored.values.get(key)).cloned();
+            let is_default = cluster.is_none() && key != encryption::SETTING;
+            let cluster = cluster.unwrap_or_else(|| value_if_unset(&self.base, key));
             let in_force = match scope {
                 SettingScope::Restart => value_in_force(&self.base, &self.started.accepted, key),
                 SettingScope::Fixed => self.fixed_in_force(key, &cluster),
@@ -281,7 +294,7 @@ impl SettingsSync {
             let detail = self.base.local.values.get(key).map_or("default", |local| &local.origin).to_owned();
             let differs = !schema.is_same(key, &local, &cluster);
             differs.then(|| SettingNotice {
-                cluster_uses_default: !stored.values.contains_key(key) && scope != SettingScope::Fixed,
+                cluster_uses_default: is_default && scope != SettingScope::Fixed,
                 setting: key.clone(),
                 local,
                 cluster,
@@ -365,29 +378,41 @@ impl SettingsSync {
         self.cluster_config.execute(command).await
     }
 
-    /// On the leader: turns encryption on if the voters' files request it. It is a separate write, because admission
-    /// may reject it.
-    async fn enable_encryption(&self, progress: &mut Progress) {
-        let is_due = progress.encryption_tried.is_none_or(|tried| tried.elapsed() >= ENCRYPTION_RETRY);
-        if !self.base.network.wireguard.is_enabled || !self.store.leads() || !is_due {
+    /// The settings with the `network.encryption` that the leader must store; `None` if they need no change.
+    fn with_encryption(&self, stored: &StoredSettings) -> Option<StoredSettings> {
+        if self.store.level() >= level::CLOSED_DEFAULTS {
+            return encryption_default::with_default(stored, &self.cache.snapshot());
+        }
+        let is_requested = stored.is_encryption_requested(&self.voters()?);
+        let mut next = is_requested.then(|| stored.clone())?;
+        next.values.insert(encryption::SETTING.to_owned(), encryption::WIREGUARD.to_owned());
+        Some(next)
+    }
+
+    /// On the leader: stores `network.encryption` if no administrator has. It is a separate write, because admission
+    /// rejects it while a node cannot encrypt.
+    async fn store_encryption(&self, progress: &mut Progress) {
+        let failure = progress.encryption_failure.take();
+        let Some((mut body, revision, _)) = self.store.leads().then(|| read(&self.store)).flatten() else { return };
+        let Some(next) = self.with_encryption(&StoredSettings::read(&body)) else { return };
+        if failure.as_ref().is_some_and(|(tried, _)| tried.elapsed() < ENCRYPTION_RETRY) {
+            progress.encryption_failure = failure;
             return;
         }
-        let Some((mut body, revision, _)) = read(&self.store) else { return };
-        if !StoredSettings::read(&body).is_encryption_requested(&self.voters().unwrap_or_default()) {
-            return;
-        }
-        shoal_plan::write::set_at(&mut body, &["data", encryption::SETTING], encryption::WIREGUARD);
+        next.write(&mut body);
         let command = Command::Update { key: settings::key(), subresource: None, revision, body };
-        let error = match tokio::time::timeout(ENCRYPTION_RETRY, self.cluster_config.execute(command)).await {
+        let error = match tokio::time::timeout(ENCRYPTION_TIMEOUT, self.cluster_config.execute(command)).await {
             Ok(Ok(())) => return,
+            Ok(Err(status)) if status.code == 409 => return,
             Ok(Err(status)) => status.message,
             Err(elapsed) => elapsed.to_string(),
         };
-        progress.encryption_tried = Some(Instant::now());
-        tracing::warn!(
-            error,
-            "failed to apply network.encryption from the voters' files; pod traffic is not encrypted"
-        );
+        // A refusal names one node in each line after its first.
+        let cause = error.split_once("\n  ").map_or(error.as_str(), |(_, nodes)| nodes).replace("\n  ", "; ");
+        if failure.is_none_or(|(_, known)| known != cause) {
+            tracing::warn!(error = cause, "failed to turn on network.encryption; pod traffic is not encrypted");
+        }
+        progress.encryption_failure = Some((Instant::now(), cause));
     }
 }
 

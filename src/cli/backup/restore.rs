@@ -21,6 +21,7 @@ use super::volumes::{VolumeRestore, map_nodes};
 use super::{about, beside, fetch, keys_to_read};
 use crate::arguments::backup::RestoreFlags;
 use crate::client::{self, JSON, Session, escape};
+use crate::config::require_encryption;
 use crate::failure::Failure;
 use crate::volume::backup_record;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
@@ -29,11 +30,12 @@ use shoal_plan::cluster::restore::mapping::{NodeMapping, has_data};
 use shoal_plan::cluster::restore::namespace::ReallocatedService;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
+use shoal_plan::cluster::settings::{self, StoredSettings};
 use shoal_registry::backup::plan::RestorePlan;
 use shoal_registry::backup::restore::{RestoreId, RestoreStarted};
 use shoal_registry::backup::{Batch, RestoreWrite, Restored};
 use shoal_store::backup::encryption::{BackupBytes, BackupKeys};
-use shoal_store::backup::{Head, verify};
+use shoal_store::backup::{BackupReader, Head, verify};
 
 pub const RESTORE: &str = "/shoal/v1/restore";
 /// Maximum time that a batch waits for the pods that it replaces to terminate.
@@ -84,6 +86,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
             preview.confirm(flags, session.url(), &head)?;
         }
         drop(current);
+        keep_encryption(&session, flags, &mut backup).await?;
         // The data may take hours, so it is transferred before the controllers are paused.
         let outcomes = match volumes {
             Some(volumes) => volumes.run(flags).await?,
@@ -97,6 +100,37 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         }
         report.with_volumes(outcomes, &notes).print(flags, &head)
     })
+}
+
+/// Makes sure that the workloads of an encrypted cluster do not start in plain text.
+async fn keep_encryption(
+    session: &Session,
+    flags: &RestoreFlags,
+    backup: &mut Box<dyn BackupBytes>,
+) -> Result<(), Failure> {
+    if flags.accept_plain_text || !is_of_encrypted_cluster(backup)? {
+        return Ok(());
+    }
+    // The restore of a namespace changes no cluster setting.
+    require_encryption(session, flags.client.namespace.is_none()).await.map_err(|failure| {
+        Failure::new(format!(
+            "nothing was restored, because the backup's cluster had network.encryption on: {}\n\
+             To run its workloads without encryption, pass --accept-plain-text",
+            failure.message()
+        ))
+    })
+}
+
+fn is_of_encrypted_cluster(backup: &mut Box<dyn BackupBytes>) -> Result<bool, Failure> {
+    backup.rewind()?;
+    let mut reader = BackupReader::open(backup)?;
+    while let Some(object) = reader.next_object()? {
+        if settings::is_config_map(&object.key) {
+            let config_map: Value = serde_json::from_slice(&object.value)?;
+            return Ok(settings::is_encrypted(&StoredSettings::read(&config_map).values));
+        }
+    }
+    Ok(false)
 }
 
 /// The objects of a backup file or of a backup in a repository.

@@ -79,7 +79,9 @@ impl ScaleCluster {
         for dir in [&dir, &workers_dir] {
             std::fs::DirBuilder::new().mode(0o700).create(dir)?;
         }
-        let settings = format!("{SETTINGS}[network]\nnode_prefix = {node_prefix}\n[mesh]\npatience = {patience}\n");
+        // The workers share one process, which would hold a simulated tunnel for each pair of them.
+        let network = format!("[network]\nnode_prefix = {node_prefix}\nencryption = 'off'\n");
+        let settings = format!("{SETTINGS}{network}[mesh]\npatience = {patience}\n");
         std::fs::write(dir.join("all.toml"), settings)?;
         Ok(Self { dir, workers_dir, children: Vec::new(), token: String::new(), replica_cpus })
     }

@@ -79,6 +79,7 @@ pub async fn change(flags: &ClientFlags, assignments: &[Assignment], is_dry_run:
     for (key, value) in assignments {
         match (value, stored.values.get(key)) {
             (Some(value), _) => println!("{key} set to {value:?}"),
+            (None, Some(value)) if !stored.origins.contains_key(key) => println!("{key} unset; {value:?} applies"),
             (None, Some(value)) => println!("{key} unset; the value {value:?} from the voters' files applies"),
             (None, None) => println!("{key} unset"),
         }
@@ -95,10 +96,25 @@ pub async fn change(flags: &ClientFlags, assignments: &[Assignment], is_dry_run:
              does not listen on loopback and does not run the hollow runtime"
         );
     }
-    if is_switch {
-        encryption::wait_for_switch(&session, is_encrypted(&stored.values)).await?;
+    if is_switch && stored.values.contains_key(ENCRYPTION) {
+        println!("{}", encryption::wait_for_switch(&session, is_encrypted(&stored.values)).await?);
+    } else if is_switch {
+        println!("the default applies once the upgrade is finalized and all nodes can encrypt; see `shoal status`");
     }
     Ok(())
+}
+
+/// Waits until all live nodes require encryption. If it is off, `may_turn_on` decides between that and an error.
+pub async fn require_encryption(session: &Session, may_turn_on: bool) -> Result<(), Failure> {
+    if !is_encrypted(&StoredSettings::read(&read_config_map(session).await?).values) {
+        if !may_turn_on {
+            return Err(Failure::new(format!("it is off here; run `shoal config set {ENCRYPTION} {WIREGUARD}`")));
+        }
+        encryption::check_feature_level(session).await?;
+        store(session, &[(ENCRYPTION.to_owned(), Some(WIREGUARD.to_owned()))], false).await?;
+        eprintln!("{ENCRYPTION} set to {WIREGUARD:?}; waiting for the nodes");
+    }
+    encryption::wait_for_switch(session, true).await.map(drop)
 }
 
 fn check_assignment(key: &str, value: Option<&str>) -> Result<(), Failure> {

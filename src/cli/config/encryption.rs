@@ -13,6 +13,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision};
 use shoal_plan::cluster::directory::NodeEntry;
+use shoal_plan::net::tunnels::{progress_of, stage_of};
 use shoal_plan::net::wireguard::TunnelStage;
 use shoal_store::level;
 
@@ -39,8 +40,9 @@ pub async fn check_feature_level(session: &Session) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns when all live nodes have reached the last stage. After a timeout, the nodes keep trying.
-pub async fn wait_for_switch(session: &Session, is_enabled: bool) -> Result<(), Failure> {
+/// Returns when all live nodes have reached the last stage, with a line that says so. After a timeout, the nodes keep
+/// trying.
+pub async fn wait_for_switch(session: &Session, is_enabled: bool) -> Result<String, Failure> {
     let deadline = Instant::now() + SWITCH_TIMEOUT;
     loop {
         let is_late = Instant::now() >= deadline;
@@ -50,8 +52,7 @@ pub async fn wait_for_switch(session: &Session, is_enabled: bool) -> Result<(), 
                 let (dead, live): (Vec<_>, Vec<_>) =
                     unfinished(nodes, is_enabled).into_iter().partition(|(_, entry)| entry.declared);
                 if live.is_empty() {
-                    print_success(&dead, is_enabled);
-                    return Ok(());
+                    return Ok(describe_success(&dead, is_enabled));
                 }
                 if is_late {
                     return Err(explain(session, &live, is_enabled).await);
@@ -72,14 +73,18 @@ fn unfinished(nodes: &[Value], is_enabled: bool) -> Vec<NamedEntry> {
         let object = Object::read(ObjectKey::new(id::NODES, "", &name), Revision(0), node.to_string().into());
         (name, NodeEntry::of(&object))
     });
-    entries.filter(|(_, entry)| entry.has_pod_range() && progress(entry).0 != last).collect()
+    let mut members: Vec<NamedEntry> = entries.filter(|(_, entry)| entry.has_pod_range()).collect();
+    // A single node has no tunnel until a second one joins.
+    let is_idle = is_enabled && members.len() == 1;
+    members.retain(|(_, entry)| !is_idle && stage_of(entry) != last);
+    members
 }
 
 /// The nodes that are furthest behind. The others wait for them.
 fn blockers(nodes: &[NamedEntry], is_enabled: bool) -> Vec<&NamedEntry> {
-    let all = nodes.iter().map(|(_, entry)| progress(entry));
+    let all = nodes.iter().map(|(_, entry)| progress_of(entry));
     let slowest = if is_enabled { all.min() } else { all.max() };
-    nodes.iter().filter(|(_, entry)| Some(progress(entry)) == slowest).take(MAX_NAMES).collect()
+    nodes.iter().filter(|(_, entry)| Some(progress_of(entry)) == slowest).take(MAX_NAMES).collect()
 }
 
 async fn explain(session: &Session, nodes: &[NamedEntry], is_enabled: bool) -> Failure {
@@ -94,7 +99,7 @@ async fn explain(session: &Session, nodes: &[NamedEntry], is_enabled: bool) -> F
             Ok(report) => find_cause(&report, is_enabled),
             Err(failure) => failure.message().to_owned(),
         };
-        message.push_str(&format!("\n  node {name} is at stage {}: {cause}", progress(entry).0.name()));
+        message.push_str(&format!("\n  node {name} is at stage {}: {cause}", stage_of(entry).name()));
     }
     Failure::new(message)
 }
@@ -113,20 +118,16 @@ fn find_cause(report: &Value, is_enabled: bool) -> String {
     }
 }
 
-fn print_success(dead: &[NamedEntry], is_enabled: bool) {
+fn describe_success(dead: &[NamedEntry], is_enabled: bool) -> String {
     let state = if is_enabled { "pod traffic is encrypted" } else { "encryption is off" };
-    println!("{state} on all nodes{}", if dead.is_empty() { "" } else { " that are up" });
     for (name, _) in dead.iter().take(MAX_NAMES) {
         eprintln!("warning: node {name} is down; its pods are unreachable until it has returned and switched too");
     }
+    format!("{state} on all nodes{}", if dead.is_empty() { "" } else { " that are up" })
 }
 
 async fn get(session: &Session, path: &str) -> Result<Value, Failure> {
     timeout(REQUEST_TIMEOUT, session.get(path, JSON)).await.map_err(|_| Failure::new("the request timed out"))?
-}
-
-fn progress(entry: &NodeEntry) -> (TunnelStage, bool) {
-    entry.tunnel.as_ref().map_or((TunnelStage::Off, false), |record| (record.stage, record.encrypts_all))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use crate::{client, control, started};
 use shoal_actors::node::remembered::Remembered;
 use shoal_actors::settings::{NodeSettings, SavedSettings, SettingsSchema as _};
 use shoal_model::CollectTree as _;
+use shoal_plan::cluster::encryption;
 use shoal_plan::cluster::settings::{FIXED, SettingProblem, StoredSettings};
 
 /// A line of the output.
@@ -122,7 +123,8 @@ fn of_cluster(stored: &StoredSettings) -> Vec<ShownSetting> {
         }
         None => setting,
     };
-    with_implied(defaults().filter(|setting| setting.scope == "cluster").map(with_stored).collect())
+    let shared = defaults().filter(|setting| setting.scope == "cluster");
+    with_implied(shared.map(with_stored).map(with_pending_encryption).collect())
 }
 
 fn of_node(node: &NodeSettings, saved: &SavedSettings) -> Vec<ShownSetting> {
@@ -158,7 +160,17 @@ fn of_node(node: &NodeSettings, saved: &SavedSettings) -> Vec<ShownSetting> {
         });
         setting.note = notes.collect::<Vec<_>>().join("; ");
     }
-    with_implied(all)
+    let is_member = !saved.fixed.is_empty();
+    with_implied(if is_member { all.into_iter().map(with_pending_encryption).collect() } else { all })
+}
+
+/// A cluster encrypts only once its leader has stored the default.
+fn with_pending_encryption(setting: ShownSetting) -> ShownSetting {
+    if setting.key != encryption::SETTING || setting.source != "default" {
+        return setting;
+    }
+    let note = "changes to wireguard once the upgrade is finalized and all nodes can encrypt".to_owned();
+    ShownSetting { value: encryption::OFF.to_owned(), note, ..setting }
 }
 
 /// `control.eviction_toleration` follows an explicit `control.default_toleration`.

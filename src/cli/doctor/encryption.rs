@@ -29,18 +29,19 @@ pub fn request_status(settings: &NodeSettings) -> Option<StatusReport> {
     status.ok().flatten()
 }
 
-/// Whether this host could encrypt. Only if `is_enabled` is a lack of WireGuard a failure.
-pub fn readiness(settings: &NodeSettings, is_enabled: bool) -> (&'static str, Finding) {
+/// Whether this host could encrypt. Only if `is_joining` is a lack of WireGuard a failure.
+pub fn readiness(settings: &NodeSettings, is_joining: bool) -> (&'static str, Finding) {
     let network = &settings.network;
     let support =
         client::run(async { check_support(&network.bridge, network.wireguard.port).await.map_err(Failure::new) });
-    (WIREGUARD, evaluate_support(support, is_enabled))
+    (WIREGUARD, evaluate_support(support, network.wireguard.is_enabled, is_joining))
 }
 
-fn evaluate_support(support: Result<Implementation, Failure>, is_enabled: bool) -> Finding {
+fn evaluate_support(support: Result<Implementation, Failure>, is_enabled: bool, is_joining: bool) -> Finding {
     match support {
         Ok(implementation) => Finding::Good(format!("available: {implementation}")),
-        Err(failure) if is_enabled => Finding::Missing(failure.message().to_owned()),
+        Err(failure) if is_enabled && is_joining => Finding::Missing(failure.message().to_owned()),
+        Err(failure) if is_enabled => Finding::Limited(format!("needed for a second node: {}", failure.message())),
         Err(failure) => Finding::Skipped(format!("needed only with network.encryption: {}", failure.message())),
     }
 }
@@ -80,9 +81,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_wireguard_fails_only_with_encryption() {
-        assert!(matches!(evaluate_support(Err(Failure::new("none")), true), Finding::Missing(_)));
-        assert!(matches!(evaluate_support(Err(Failure::new("none")), false), Finding::Skipped(_)));
+    fn missing_wireguard_fails_only_for_an_encrypted_join() {
+        assert!(matches!(evaluate_support(Err(Failure::new("none")), true, true), Finding::Missing(_)));
+        assert!(matches!(evaluate_support(Err(Failure::new("none")), true, false), Finding::Limited(_)));
+        assert!(matches!(evaluate_support(Err(Failure::new("none")), false, true), Finding::Skipped(_)));
     }
 
     #[test]

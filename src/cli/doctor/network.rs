@@ -44,7 +44,7 @@ pub fn pod_network(settings: &NodeSettings, is_running: bool) -> Vec<(&'static s
     }
     if !is_running {
         let reason = "no node is running; start it and run `shoal doctor` again";
-        let wireguard = encryption::readiness(settings, settings.network.wireguard.is_enabled);
+        let wireguard = encryption::readiness(settings, !settings.mesh.join.is_empty());
         return [wireguard].into_iter().chain(firewall(settings)).chain([skipped(reason)]).collect();
     }
     // The cluster's setting can differ from this host's file, so only the node knows whether it encrypts.
@@ -83,7 +83,7 @@ fn firewall(settings: &NodeSettings) -> Option<(&'static str, Finding)> {
     let tunnel = if wireguard.is_enabled { wireguard.port } else { settings.network.vxlan_port };
     // A joining node learns the setting from the cluster.
     let otherwise = if wireguard.is_enabled {
-        String::new()
+        format!("; a cluster without network.encryption needs UDP port {}", settings.network.vxlan_port)
     } else {
         format!("; a cluster with network.encryption needs UDP port {}", wireguard.port)
     };

@@ -68,6 +68,8 @@ impl SandboxNode {
         ignore_host_registries(&mut command, &data.with_extension("json"))?;
         // The disks of CI machines are often nearly full.
         command.arg("--set=agent.least_free_disk=0");
+        // The traffic stays on this machine, which may lack WireGuard.
+        command.arg("--set=network.encryption=off");
         command.args(flags.set.iter().map(|pair| format!("--set={pair}")));
         command.args(flags.no_controllers.then_some("--api-only"));
         remove_settings(&mut command);

@@ -300,8 +300,13 @@ fn encryption_follows_the_cluster_and_not_the_file() {
         ("wireguard", Some("off"), false),
         ("wireguard", Some("wireguard"), true),
         ("off", Some("wireguard"), true),
+        ("", None, false),
+        ("", Some("on"), false),
+        ("", Some("wireguard"), true),
     ] {
-        let base = load(&format!("network.encryption = '{file}'"), &[], &[]).unwrap().node;
+        let text = if file.is_empty() { String::new() } else { format!("network.encryption = '{file}'") };
+        let base = load(&text, &[], &[]).unwrap().node;
+        assert_eq!(base.network.wireguard.is_enabled, file != "off");
         let values = stored.map(|value| ("network.encryption".to_owned(), value.to_owned())).into_iter().collect();
         let layered = shoal_actors::settings::SavedSettings::default().layer(&base, &values);
         assert_eq!(layered.settings.network.wireguard.is_enabled, expected, "{file}, {stored:?}");

@@ -4,6 +4,8 @@
 //! that the leader copied from the files of the voters has a [`FileOrigin`]: those voters keep following their files,
 //! and the stored value follows once they all agree again. Each node publishes a [`NodeSettingsReport`] on its Node.
 
+pub mod encryption_default;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -108,7 +110,8 @@ pub fn is_encrypted(values: &SettingValues) -> bool {
 
 /// The ConfigMap of a backup with the `network.encryption` of the `current` one; `None` if they have the same.
 ///
-/// A restore must neither expose pod traffic, nor skip the check that all nodes can encrypt.
+/// A restore must neither expose pod traffic, nor skip the check that all nodes can encrypt. If the backup has
+/// `wireguard`, the client turns it on before the restore begins.
 pub fn keep_encryption(saved: &Value, current: &Value) -> Option<Value> {
     let mut settings = StoredSettings::read(saved);
     let kept = StoredSettings::read(current).values.remove(encryption::SETTING);
@@ -116,6 +119,7 @@ pub fn keep_encryption(saved: &Value, current: &Value) -> Option<Value> {
         return None;
     }
     settings.values.extend(kept.map(|value| (encryption::SETTING.to_owned(), value)));
+    settings.origins.remove(encryption::SETTING);
     let mut adapted = saved.clone();
     settings.write(&mut adapted);
     Some(adapted)
@@ -230,6 +234,9 @@ pub struct NodeSettingsReport {
     /// Whether the node can hold the floating API address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub can_hold_api_address: bool,
+    /// On the leader: why it cannot turn encryption on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption_obstacle: Option<String>,
 }
 
 impl NodeSettingsReport {

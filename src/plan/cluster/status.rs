@@ -103,7 +103,7 @@ pub struct StatusReport {
     /// The nodes that are the only link between two replicas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only_links: Vec<super::quorum::links::OnlyLink>,
-    /// Warnings about the encryption of pod traffic, which do not affect the verdict.
+    /// Warnings about the encryption of pod traffic. The faults among them are also reasons of the verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub network: Vec<String>,
     /// The WireGuard paths of the responding node. Only through the local socket, and `None` if encryption is off.

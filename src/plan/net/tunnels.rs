@@ -78,6 +78,13 @@ impl TunnelPath {
     }
 }
 
+impl PeerTunnel {
+    /// Whether the tunnel has failed. During a change of the setting, such a pair keeps its plain route.
+    pub fn lacks_path(&self) -> bool {
+        self.path == TunnelPath::Down || (self.path == TunnelPath::Plain && self.problem.is_some())
+    }
+}
+
 impl TunnelReport {
     /// At most `limit` peers, the most urgent first.
     pub fn urgent_peers(&self, limit: usize) -> Vec<&PeerTunnel> {
@@ -106,13 +113,14 @@ impl TunnelReport {
         format!("WireGuard, {path}, {handshake}, MTU {}{problem}", peer.mtu)
     }
 
-    /// The node's own fault, or else its broken paths. The status reports nodes that are not Ready separately.
+    /// The node's own fault, or else its broken paths. The status reports nodes that are not Ready separately, and
+    /// a node without a key is starting or reports its own fault.
     pub fn warning(&self, nodes: &NodeDirectory) -> Option<String> {
         if let Some(problem) = &self.problem {
             return Some(format!("WireGuard on node {}: {problem}", self.node));
         }
-        let is_ready = |peer: &&PeerTunnel| nodes.get(&peer.node).is_some_and(|entry| entry.ready);
-        let mut down = self.peers_on(TunnelPath::Down).filter(is_ready);
+        let is_ready = |name: &str| nodes.get(name).is_some_and(|entry| entry.ready && entry.tunnel.is_some());
+        let mut down = self.peers.iter().filter(|peer| peer.lacks_path() && is_ready(&peer.node));
         let first = down.next()?;
         let others = join_names(down.map(|peer| peer.node.as_str()).collect());
         let others = others.map(|names| format!(". It also has none to {names}")).unwrap_or_default();
@@ -132,12 +140,20 @@ pub fn stage_of(node: &NodeEntry) -> TunnelStage {
     node.tunnel.as_ref().map_or(TunnelStage::Off, |record| record.stage)
 }
 
+/// How far a node has come towards `Require`: its stage, and whether it encrypts for all peers.
+pub fn progress_of(node: &NodeEntry) -> (TunnelStage, bool) {
+    (stage_of(node), node.tunnel.as_ref().is_some_and(|record| record.encrypts_all))
+}
+
 /// Warns of an unfinished change of `network.encryption`, or else of plain text between public addresses.
 pub fn encryption_warning(nodes: &NodeDirectory, is_enabled: bool) -> Option<String> {
     // A Node object without addresses has no node process, and a change does not wait for dead nodes.
     let members = nodes.all().filter(|(_, node)| !node.addresses.is_empty() && !node.declared);
-    let progress = |node: &NodeEntry| (stage_of(node), node.tunnel.as_ref().is_some_and(|record| record.encrypts_all));
-    let stages: Vec<_> = members.map(|(name, node)| (&**name, progress(node))).collect();
+    let stages: Vec<_> = members.map(|(name, node)| (&**name, progress_of(node))).collect();
+    // A single node has no tunnel.
+    if is_enabled && stages.len() == 1 {
+        return None;
+    }
     switch_warning(&stages, is_enabled).or_else(|| if is_enabled { None } else { plain_text_warning(nodes) })
 }
 
@@ -223,6 +239,11 @@ mod tests {
     }
 
     #[test]
+    fn single_node_without_a_tunnel_causes_no_warning() {
+        assert_eq!(encryption_warning(&directory("203.0.113.1"), true), None);
+    }
+
+    #[test]
     fn unfinished_switch_names_the_slowest_nodes() {
         let stages = [("a", (TunnelStage::Prefer, false)), ("b", (TunnelStage::Prefer, true))];
         assert!(switch_warning(&stages, true).unwrap().contains("waiting for a."));
@@ -232,12 +253,20 @@ mod tests {
 
     #[test]
     fn broken_paths_are_reported_only_for_ready_nodes() {
-        let nodes = directory("10.0.0.1 10.0.0.2 10.0.0.3");
+        let mut nodes = directory("10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4");
+        for name in ["n1", "n2"] {
+            let entry = NodeEntry { tunnel: Some(Arc::default()), ..NodeEntry::clone(nodes.get(name).unwrap()) };
+            nodes.set(&Arc::from(name), Some(Arc::new(entry)));
+        }
         let down = |node: &str| PeerTunnel { node: node.into(), path: TunnelPath::Down, ..PeerTunnel::default() };
         let mut report =
-            TunnelReport { node: "n0".into(), port: 7, peers: vec![down("n2")], ..TunnelReport::default() };
+            TunnelReport { node: "n0".into(), port: 7, peers: vec![down("n2"), down("n3")], ..TunnelReport::default() };
         assert_eq!(report.warning(&nodes), None);
-        report.peers.push(down("n1"));
+        report.peers.push(PeerTunnel { path: TunnelPath::Plain, ..down("n1") });
+        assert_eq!(report.warning(&nodes), None);
+        report.peers[2].problem = Some("blocked".into());
+        assert_eq!(report.warning(&nodes).unwrap(), "node n0 has no WireGuard path to n1: blocked");
+        report.peers[2] = down("n1");
         assert!(report.warning(&nodes).unwrap().starts_with("node n0 has no WireGuard path to n1: allow UDP port 7 "));
         report.problem = Some("no device".into());
         assert_eq!(report.warning(&nodes).unwrap(), "WireGuard on node n0: no device");

@@ -232,8 +232,13 @@ impl RestorePlan {
     /// The cluster settings as the server restores them, if they differ from those of the backup.
     fn keep_encryption(&mut self, saved: &Object, current: Option<&Object>) -> Option<Object> {
         let adapted = settings::keep_encryption(&parse(saved), &current.map(parse).unwrap_or_default())?;
-        let note = "network.encryption differs in the backup and is not restored; change it with `shoal config set`";
-        self.notes.push(note.to_owned());
+        if settings::is_encrypted(&settings::StoredSettings::read(&parse(saved)).values) {
+            let note = "network.encryption is on in the backup and off here; a restore first turns it on, unless \
+                        --accept-plain-text is given";
+            self.notes.push(note.to_owned());
+        } else if settings::is_encrypted(&settings::StoredSettings::read(&adapted).values) {
+            self.notes.push("network.encryption is off in the backup, but stays on".to_owned());
+        }
         Some(Object { key: saved.key.clone(), value: adapted.to_string().into() })
     }
 

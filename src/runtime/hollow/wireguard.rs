@@ -136,6 +136,10 @@ impl Tunnels for HollowTunnels {
         Ok(())
     }
 
+    async fn block_other_pods(&self) -> Result<(), Error> {
+        self.route(TunnelStage::Require, Some(&[])).await
+    }
+
     async fn send_probes(&self, probes: &[TunnelProbe]) {
         let mut replies = self.replies.lock();
         for probe in probes.iter().filter(|probe| (self.is_answered)(probe)) {

@@ -86,7 +86,7 @@ struct Session<'a> {
 
 /// Blocks plain text if this node requires encryption. Call it before pods or Service rules can exist.
 ///
-/// A node that starts with the setting on and has no stage, such as a new member, requires encryption at once.
+/// A node that needs a tunnel and has no stage, such as a new member, requires encryption at once.
 #[fault("skip-guard-at-start", return Ok(PlainRoutes::Requested))]
 pub async fn guard_at_start(tunnels: &dyn Tunnels, is_enabled: bool, world: &World) -> Result<PlainRoutes, Error> {
     match tunnels.load().await? {
@@ -111,13 +111,11 @@ impl TunnelDriver {
             let Some(stored) = self.tunnels.load().await? else {
                 channels.record.send_replace(Some(None));
                 self.reports.send_replace(TunnelReport { node: self.node.clone(), ..TunnelReport::default() });
-                if channels.inputs.wait_for(|inputs| inputs.is_enabled).await.is_err() {
-                    return Ok(());
-                }
+                let Some(stage) = self.wait_until_needed(&mut channels.inputs).await? else { return Ok(()) };
                 // These are about the tunnels of an earlier session.
                 while channels.inbox.try_recv().is_ok() {}
                 // The files come before the device, or a crash could leave a device that no process removes.
-                self.tunnels.save(&generate(TunnelStage::Accept, &self.world)).await?;
+                self.tunnels.save(&generate(stage, &self.world)).await?;
                 continue;
             };
             if !Session::new(self, &mut channels, stored).run().await {
@@ -125,6 +123,35 @@ impl TunnelDriver {
             }
             self.tunnels.remove().await?;
             tracing::info!("pod traffic is no longer encrypted; removed the WireGuard device and key");
+        }
+    }
+
+    /// Returns the first stage once encryption is on and another node exists; `None` if the inputs are closed.
+    ///
+    /// A single node has no device, so it needs no WireGuard. It has no plain routes either, and therefore no
+    /// connections to preserve: it requires encryption as soon as it has a peer.
+    async fn wait_until_needed(
+        &self,
+        inputs: &mut watch::Receiver<Arc<TunnelInputs>>,
+    ) -> Result<Option<TunnelStage>, Error> {
+        loop {
+            let current = Arc::clone(&inputs.borrow_and_update());
+            let is_withdrawn = *self.plain.borrow() == PlainRoutes::Withdrawn;
+            if current.is_enabled && current.nodes.iter().any(|node| node.name != self.node) {
+                return Ok(Some(if is_withdrawn { TunnelStage::Require } else { TunnelStage::Accept }));
+            }
+            if current.is_enabled_alone() && !is_withdrawn {
+                self.tunnels.block_other_pods().await?;
+                // New pods must also wait for the routes of the next tunnel.
+                self.has_routed.store(false, Ordering::Relaxed);
+                self.plain.send_replace(PlainRoutes::Withdrawn);
+            } else if !current.is_enabled && is_withdrawn {
+                self.tunnels.route(TunnelStage::Off, None).await?;
+                self.plain.send_replace(PlainRoutes::Requested);
+            }
+            if inputs.changed().await.is_err() {
+                return Ok(None);
+            }
         }
     }
 }

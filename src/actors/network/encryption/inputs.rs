@@ -13,7 +13,7 @@ use crate::settings::LiveSettings;
 use crate::settings::sync::stored_encryption;
 use shoal_kube::resource::id;
 use shoal_mesh::handle::Mesh;
-use shoal_model::{CollectTree as _, NodeId};
+use shoal_model::{CollectTree as _, NodeId, Scope};
 use shoal_plan::Follows;
 use shoal_plan::cluster::directory::NodeEntry;
 use shoal_plan::cluster::restore;
@@ -21,7 +21,7 @@ use shoal_plan::net::tunnels::TunnelReport;
 use shoal_plan::net::wireguard::{PortRanges, TunnelNode, TunnelStage};
 use shoal_runtime::PodNetwork;
 use shoal_store::{Store, level};
-use shoal_view::ObjectCache;
+use shoal_view::{ObjectCache, Stored as _};
 use shoal_world::tick;
 
 /// The interval at which the voters and the mesh's connections are read.
@@ -44,6 +44,13 @@ pub struct TunnelInputs {
     pub nodes: Vec<TunnelNode>,
     /// Whether a quorum has confirmed the local store, so that it is no older than that of an earlier process.
     pub is_current: bool,
+}
+
+impl TunnelInputs {
+    /// Whether encryption is on, and the cluster is known to have only this node.
+    pub(super) fn is_enabled_alone(&self) -> bool {
+        self.is_enabled && self.is_current && self.nodes.len() == 1
+    }
 }
 
 /// The sources of [`TunnelInputs`].
@@ -115,6 +122,7 @@ impl TunnelSources {
                 TunnelInputs { endpoint, host_ports: self.host_ports(), nodes: self.nodes(), ..self.settings() };
             next.is_current = is_confirmed && !next.nodes.is_empty() && !self.is_outdated(next.is_enabled);
             let pause = PAUSE_PER_NODE * u32::try_from(next.nodes.len()).unwrap_or(u32::MAX);
+            let needs_polling = !next.is_enabled_alone();
             let is_changed = **inputs.borrow() != next;
             if is_changed {
                 inputs.send_replace(Arc::new(next));
@@ -125,7 +133,7 @@ impl TunnelSources {
                 () = changed.notified() => {}
                 _ = settings.changed() => {}
                 _ = lookups.changed() => {}
-                () = tick::sleep(POLL_INTERVAL) => {}
+                () = tick::sleep(POLL_INTERVAL), if needs_polling => {}
             }
         }
     }
@@ -200,6 +208,18 @@ impl TunnelSources {
     fn is_outdated(&self, is_enabled: bool) -> bool {
         (!is_enabled && stored_encryption(&self.store) == Some(true)) || restore::is_awaited(&self.cache.snapshot())
     }
+}
+
+/// Whether the store shows a cluster of several nodes.
+pub fn has_other_nodes(store: &Store) -> bool {
+    if store.is_worker() || store.members().len() > 1 {
+        return true;
+    }
+    let mut members = 0;
+    let scanned = store.scan(&Scope::resource(id::NODES, None), None, |node| {
+        members += usize::from(is_member(&NodeEntry::of(&node.object())));
+    });
+    scanned.is_err() || members > 1
 }
 
 /// A Node object that a user has created may have no node process.

@@ -17,10 +17,11 @@ use shoal_api::credentials::oidc::Issuer;
 use shoal_api::server::listen::ConnectionSender;
 use shoal_mesh::handle::Mesh;
 use shoal_model::CollectTree as _;
+use shoal_plan::cluster::encryption;
 use shoal_plan::cluster::settings::{FIXED, SettingValues};
 use shoal_registry::admission::PodSecuritySettings;
 use shoal_runtime::network::balancer::LinkAddresses;
-use shoal_store::Store;
+use shoal_store::{Store, level};
 use shoal_world::World;
 
 /// The layers of the settings that a node starts with.
@@ -37,16 +38,14 @@ impl StartSettings {
     /// `network.encryption`, which the node needs before it sets up its network.
     ///
     /// # Errors
-    /// As [`membership::take`], and if the node would found an encrypted cluster but cannot encrypt.
+    /// As [`membership::take`].
     pub async fn with_membership(base: &NodeSettings, world: &World) -> Result<(Self, NodeMembership), Error> {
         let layers = Self::load(base)?;
         let is_new = Remembered::load(&base.data)?.is_none();
-        let founds_encrypted = is_new && base.mesh.join.is_empty() && base.network.wireguard.is_enabled;
-        if founds_encrypted {
-            encryption_support::check_host(base).await.map_err(Error::CannotEncrypt)?;
-        }
         let place = membership::take(&layers.settings, world).await?;
-        if founds_encrypted {
+        // The default counts only in a cluster that begins at its feature level.
+        let has_value = level::able() >= level::CLOSED_DEFAULTS || base.local.values.contains_key(encryption::SETTING);
+        if is_new && base.mesh.join.is_empty() && has_value && base.network.wireguard.is_enabled {
             SavedSettings::save_encryption(&base.data, true)?;
         }
         Ok((if is_new { Self::load(base)? } else { layers }, place))

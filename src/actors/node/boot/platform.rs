@@ -79,7 +79,8 @@ pub struct Platform {
 /// Where the runtime does not answer or the kernel refuses.
 pub async fn ground(settings: &NodeSettings, options: NetworkOptions, world: &World) -> Result<Platform, Error> {
     let tunnels = tunnels(settings, &options);
-    guard_at_start(&*tunnels, settings.network.wireguard.is_enabled, world).await.map_err(Error::PlainTextGuard)?;
+    // Only a stored stage counts here. Whether a node without one needs a tunnel is known once the store is open.
+    guard_at_start(&*tunnels, false, world).await.map_err(Error::PlainTextGuard)?;
     let routes = routes(settings, &options)?;
     if settings.runtime == RuntimeKind::Hollow {
         let options = MachineOptions { node_ip: settings.address, ..MachineOptions::default() };

@@ -131,7 +131,7 @@ pub const SETTINGS: &[Setting] = &[
     one(
         "network.encryption",
         "off or wireguard",
-        "`wireguard`: encrypt all pod traffic between nodes, and connect nodes behind NAT. Every node needs the kernel's WireGuard or `wireguard-go`. The file of the first node, or the files of all voters, can turn it on, but no file turns it off.",
+        "`wireguard`: encrypt all pod traffic between nodes, and connect nodes behind NAT. With several nodes, each needs the kernel's WireGuard or `wireguard-go`. Only the first node's file or `shoal config set` selects `off`, and no file turns off encryption that is on.",
         |s, v| parse::choice(v, &[(OFF, false), (WIREGUARD, true)]).map(|is_enabled| s.node.network.wireguard.is_enabled = is_enabled),
     ).live(),
     one(

@@ -30,6 +30,16 @@ pub struct HealthVerdict {
     pub reasons: Vec<String>,
 }
 
+impl HealthVerdict {
+    /// Adds problems. Without a quorum they are ignored, because they derive from stale Node objects.
+    pub fn degrade(&mut self, reasons: &[String]) {
+        if !reasons.is_empty() && self.health != ClusterHealth::NoQuorum {
+            self.health = ClusterHealth::Degraded;
+            self.reasons.extend_from_slice(reasons);
+        }
+    }
+}
+
 /// Evaluates a report.
 pub fn verdict(report: &StatusReport) -> HealthVerdict {
     if report.removed {
