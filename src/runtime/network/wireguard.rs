@@ -67,6 +67,9 @@ pub trait Tunnels: Send + Sync + 'static {
     /// is `None`, those of an earlier process stay. Repeating a call is cheap.
     async fn route(&self, stage: TunnelStage, peers: Option<&[TunnelRoute]>) -> Result<(), Error>;
 
+    /// Rejects packets to the pod ranges of other nodes, until the next [`Self::route`]. It needs no WireGuard.
+    async fn block_other_pods(&self) -> Result<(), Error>;
+
     /// A probe that cannot be sent counts as lost.
     async fn send_probes(&self, probes: &[TunnelProbe]);
 
@@ -184,6 +187,11 @@ impl Tunnels for HostTunnels {
             self.stored_ranges.get_or_init(|| self.store_ranges()).await;
         }
         Ok(())
+    }
+
+    async fn block_other_pods(&self) -> Result<(), Error> {
+        let ranges: Vec<_> = self.options.network.cluster_cidr.iter().collect();
+        boot::block(&ranges).await
     }
 
     async fn send_probes(&self, probes: &[TunnelProbe]) {

@@ -27,15 +27,21 @@ pub async fn block_ranges(data: &Path) -> Result<Vec<Cidr>, Error> {
     let directory = data.join(key::DIRECTORY);
     let ranges = key::required_ranges(&directory)
         .map_err(|error| Error::System(format!("failed to read {}: {error}", directory.display())))?;
-    let host = link::connect()?;
-    for range in &ranges {
-        let added = host.route().add(route(*range)?).replace().execute().await;
-        added.map_err(|error| failed("add the unreachable route to", &range.to_string(), &error))?;
-    }
+    block(&ranges).await?;
     Ok(ranges)
 }
 
-/// Removes the routes of [`block_ranges`].
+/// Makes `ranges` unreachable.
+pub(super) async fn block(ranges: &[Cidr]) -> Result<(), Error> {
+    let host = link::connect()?;
+    for range in ranges {
+        let added = host.route().add(route(*range)?).replace().execute().await;
+        added.map_err(|error| failed("add the unreachable route to", &range.to_string(), &error))?;
+    }
+    Ok(())
+}
+
+/// Removes the routes of [`block`].
 pub(super) async fn unblock_ranges(host: &Handle, options: &NetworkOptions) -> Result<(), Error> {
     for range in ranges(options) {
         let removed = allow(ESRCH, host.route().del(route(range)?).execute().await);
