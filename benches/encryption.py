@@ -233,7 +233,7 @@ def make_tunnel(stack: contextlib.ExitStack, implementation: str, mtu: int) -> l
 
 
 def start_pair(stack: contextlib.ExitStack, binary: str, number: int) -> tuple[list[Node], list[Endpoint]]:
-    seed = Node(stack, binary, Machine(stack, number), None)
+    seed = Node(stack, binary, Machine(stack, number), None, "--set=network.encryption=off")
     nodes = [seed, Node(stack, binary, Machine(stack, number + 1), seed)]
     return nodes, [node.start_pod() for node in nodes]
 
