@@ -254,7 +254,8 @@ install_package() {
       # apt reads the file as an unprivileged user. `shoal install` edits the configuration, so keep the local one.
       chmod 755 "$work"
       chmod 644 "$package"
-      has nft || apt-get update -qq || true
+      # The package depends on nftables and recommends wireguard-go.
+      { has nft && has wireguard-go; } || apt-get update -qq || true
       DEBIAN_FRONTEND=noninteractive apt-get install -y -o Dpkg::Options::=--force-confold "$package" </dev/null ||
         fail "apt-get failed to install $name"
       ;;
