@@ -309,7 +309,9 @@ async def publish_endpoint(api: Connection, directory: Path) -> None:
         (INGRESSES, {"spec": {"tls": [{"secretName": "web"}], "defaultBackend": backend}}),
     ]
     for path, fields in objects:
-        metadata = {"name": "web", "labels": {"kubernetes.io/service-name": "web"}}
+        # Like the other proxies, Shoal serves both schemes.
+        annotations = {"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
+        metadata = {"name": "web", "labels": {"kubernetes.io/service-name": "web"}, "annotations": annotations}
         await api.expect(201, "POST", path, compact({"metadata": metadata, **fields}))
     await wait_for_host("web.test", b"200")
 

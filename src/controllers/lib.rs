@@ -113,6 +113,7 @@ pub fn controllers(cluster: &Cluster) -> Vec<Box<dyn Controller>> {
         Box::new(OwnIngressClass),
         Box::new(IngressStatus),
         Box::new(networking::boundary::NetworkBoundary),
+        Box::new(networking::proxy_defaults::ProxyDefaults),
         Box::new(networking::gateway::Gateways),
         Box::new(ServiceRanges { range: cluster.service_range }),
         Box::new(load_balancer::LoadBalancers { pools: cluster.balancer_pools.clone(), cloud: cluster.cloud }),

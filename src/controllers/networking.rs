@@ -5,5 +5,6 @@ pub mod gateway;
 pub mod ingress_class;
 pub mod ingress_status;
 mod ingress_warnings;
+pub mod proxy_defaults;
 pub mod service_cidr;
 pub mod service_warnings;

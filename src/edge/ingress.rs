@@ -5,13 +5,15 @@
 //!   `quota` limits them all. `splice` moves bytes between plain sockets.
 //! - Protocols: `http1` implements HTTP/1.1 for clients and endpoints, and `http2` adapts hyper.
 //! - Requests: `request` routes one, `filters` may change or answer it, and `forward` sends it to an endpoint through
-//!   `pool` and `dial`. `exchange`, `headers`, `body` and `response` hold its parts.
+//!   `pool` and `dial`, or over a connection that is `bound` to its client. `exchange`, `headers`, `body` and `response`
+//!   hold its parts.
 //! - Endpoints: `destination` looks them up and counts their use, and `hold` waits for a sleeping workload.
-//!   `failures` counts the attempts that fail.
+//!   `reach` checks the addresses of external names. `failures` counts the attempts that fail.
 //! - Secrets: `materials` parses them into `certificates`, `verify` and `passwords`.
 
 mod accept;
 mod body;
+mod bound;
 mod buffer;
 mod certificates;
 mod config;
@@ -40,6 +42,7 @@ mod proxy_protocol;
 mod quic;
 mod quota;
 mod rate_limit;
+mod reach;
 mod request;
 mod response;
 mod scope;
@@ -68,6 +71,7 @@ use config::ActiveConfig;
 pub use config::{ConfigChange, IngressConfig, PeerSettings};
 pub use destination::EndpointsNow;
 pub(crate) use dial::is_permitted;
+use shoal_node::net::services::Services;
 use shoal_route::backend::ExternalHost;
 use shoal_route::failure::BackendFailure;
 use traffic::{RouteMeters, TrafficReport};
@@ -87,6 +91,8 @@ pub struct IngressProxy {
     pub(crate) destinations: destination::Destinations,
     /// No external name resolves until it is set.
     pub(crate) resolver: OnceLock<Resolver>,
+    /// Returns the current Services, for the check of external names.
+    pub(crate) services: OnceLock<Box<dyn Fn() -> Arc<Services> + Send + Sync>>,
     pool: Arc<pool::Pool>,
     workers: Mutex<workers::Workers>,
     /// `None` until the cluster CA is known.
@@ -124,6 +130,7 @@ impl IngressProxy {
             failing: failures::FailingBackends::default(),
             destinations: destination::Destinations::new(endpoints),
             resolver: OnceLock::new(),
+            services: OnceLock::new(),
             pool: Arc::default(),
             workers: Mutex::default(),
             dashboard: RwLock::default(),

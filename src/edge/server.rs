@@ -75,6 +75,8 @@ impl EdgeServer {
             Box::new(move |backend| for_holder.read().held_backend(backend)),
             Box::new(move |address| for_ports.read().held_port(address)),
         );
+        let for_reach = Arc::clone(&tables);
+        proxy.services.get_or_init(|| Box::new(move || Arc::clone(&for_reach.read().services)));
         let for_resolver = Arc::clone(&dns);
         proxy.resolver.get_or_init(|| {
             Box::new(move |host| {

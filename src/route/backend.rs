@@ -35,6 +35,14 @@ pub struct RouteOwner {
     pub host: Arc<str>,
 }
 
+impl RouteOwner {
+    /// The owner of a mirror or an authentication service, which has the namespace's access but no metrics.
+    #[must_use]
+    pub fn namespace_only(&self) -> Self {
+        Self { namespace: Arc::clone(&self.namespace), ..Self::default() }
+    }
+}
+
 impl RouteBackend {
     /// A backend with weight 1, without TLS and filters.
     pub fn new(target: BackendTarget, owner: Arc<RouteOwner>) -> Self {

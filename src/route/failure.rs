@@ -66,6 +66,8 @@ pub enum BackendFault {
     InvalidResponse,
     /// The endpoint closed the connection or the stream without a response.
     Closed,
+    /// The namespace of the route may not reach the external name or the authentication URL.
+    NotPermitted,
 }
 
 /// A name that a client has failed to resolve with every search domain, and has not resolved since.
@@ -89,10 +91,10 @@ pub struct LookupFailure {
 impl BackendFailure {
     /// Whether the backend still fails, and for longer than a rollout explains.
     pub fn is_persistent(&self) -> bool {
-        use BackendFault::{Closed, Handshake, InvalidResponse, NameNotFound, Refused, Unreachable};
+        use BackendFault::{Closed, Handshake, InvalidResponse, NameNotFound, NotPermitted, Refused, Unreachable};
         let has_lasted = match self.cause {
             Refused | Unreachable | Closed => self.since_first.saturating_sub(self.since_last) >= TRANSIENT_FOR,
-            Handshake | NameNotFound | InvalidResponse => self.since_first >= FAILOVER_WITHIN,
+            Handshake | NameNotFound | InvalidResponse | NotPermitted => self.since_first >= FAILOVER_WITHIN,
         };
         has_lasted && self.since_success.is_none()
     }
@@ -113,6 +115,12 @@ impl BackendFailure {
             BackendFault::NameNotFound => format!("has the external name {target}, which does not resolve"),
             BackendFault::InvalidResponse => format!("sends an invalid response on port {port}: {detail}"),
             BackendFault::Closed => format!("closes connections on port {port} without a response: {detail}"),
+            BackendFault::NotPermitted => {
+                return format!(
+                    "The proxy does not connect to {detail}: no pod of the namespace {} may",
+                    owner.namespace
+                );
+            }
         };
         format!("The backend Service {} {fault}", owner.service)
     }
@@ -127,6 +135,7 @@ impl BackendFault {
             Self::Handshake => "BackendHandshakeFailed",
             Self::NameNotFound => "BackendNameNotResolved",
             Self::InvalidResponse | Self::Closed => "BackendInvalidResponse",
+            Self::NotPermitted => "BackendNotPermitted",
         }
     }
 
@@ -145,6 +154,10 @@ impl BackendFault {
             }
             Self::InvalidResponse | Self::Closed => {
                 "Check the application's log, and whether the port expects HTTP, HTTPS or HTTP/2"
+            }
+            Self::NotPermitted => {
+                "Allow it in the NetworkPolicies, or have the owner of its Service list this namespace in the annotation \
+                 shoal.dev/allow-routes-from"
             }
         }
     }

@@ -20,6 +20,8 @@ pub enum RouteFilter {
         /// The HTTP status.
         status: u16,
     },
+    /// Redirects plain requests while the host has a valid certificate, and responses that ask for a password.
+    PreferHttps(HttpsPreference),
     /// Responds with 403 unless the client's address is permitted.
     SourceRanges {
         /// `None`: every address.
@@ -65,6 +67,28 @@ pub enum RouteFilter {
     BackendHeaders(Arc<BackendHeaders>),
     /// Replaces texts in the backend's response body.
     Substitute(Arc<Substitutions>),
+}
+
+/// The default redirect to HTTPS. It spares HTTP-01 challenges, and requests that a CDN has received by HTTPS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HttpsPreference {
+    /// The requests that are redirected before they reach the backend.
+    pub requests: RedirectedRequests,
+    /// The port of the host's TLS listener.
+    pub port: u16,
+    /// Whether a request for a password becomes a redirect even without a valid certificate.
+    pub always_protects_passwords: bool,
+}
+
+/// The scope of an [`HttpsPreference`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RedirectedRequests {
+    /// Every request.
+    All,
+    /// GET and HEAD, except for upgrades.
+    Reads,
+    /// No request.
+    None,
 }
 
 /// The values of the variables that describe a rule, besides those of its owner.

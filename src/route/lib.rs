@@ -9,8 +9,10 @@
 //! - `path`: normalizes and matches request paths. `rewrite` changes them.
 //! - `pattern` and `template`: regular expressions, and texts with variables. Both are validated when they are created.
 //! - `substitution`: replaces texts in response bodies.
+//! - `access`: the addresses that the external names of each namespace may lead to.
 //! - `failure`: what a node reports about failing backends and DNS lookups.
 
+pub mod access;
 pub mod backend;
 pub mod delta;
 pub mod failure;

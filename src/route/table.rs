@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::backend::{BackendTls, RouteBackend, RouteOwner, Trust};
+use crate::backend::{BackendTarget, BackendTls, RouteBackend, RouteOwner, Trust};
 use crate::filter::RouteFilter;
 use crate::hosts::HostMap;
 use crate::path::RequestPath;
 use crate::rule::{RequestView, RouteRule};
-use shoal_model::ObjectKey;
+use shoal_model::{CollectTree as _, ObjectKey};
 
 /// Steps that the regular expressions of one request may take: some milliseconds. Other hosts share the thread.
 const MAX_MATCH_COST: usize = 2_000_000;
@@ -210,6 +210,21 @@ impl RouteTable {
         })
     }
 
+    /// The namespaces with an external name as a backend, a mirror or an authentication service.
+    pub fn external_name_users(&self) -> BTreeSet<Arc<str>> {
+        let is_external = |target: &BackendTarget| matches!(target, BackendTarget::External(_));
+        let has_external_filter = |rule: &&RouteRule| {
+            let filters = rule.filters.iter().chain(rule.backends.iter().flat_map(|backend| &backend.filters));
+            filters.flat_map(RouteFilter::members).any(|filter| match filter {
+                RouteFilter::Mirror(mirror) => is_external(&mirror.target),
+                other => matches!(other, RouteFilter::ExternalAuth(_)),
+            })
+        };
+        let of_backends = self.backends().filter(|backend| is_external(&backend.target)).map(|backend| &backend.owner);
+        let of_filters = self.rules().filter(has_external_filter).map(|rule| &rule.owner);
+        of_backends.chain(of_filters).map(|owner| Arc::clone(&owner.namespace)).collect_tree()
+    }
+
     /// The TLS settings of the backends of all rules, mirrors and streams.
     fn backend_tls(&self) -> impl Iterator<Item = &BackendTls> {
         let of_mirrors = self.rules().flat_map(|rule| {
@@ -237,7 +252,8 @@ impl RouteTable {
         ports.flat_map(|listeners| listeners.0.values())
     }
 
-    fn rules(&self) -> impl Iterator<Item = &RouteRule> {
+    /// The rules of all routers.
+    pub fn rules(&self) -> impl Iterator<Item = &RouteRule> {
         self.routers.values().flat_map(|router| router.hosts.0.values()).flat_map(|rules| rules.iter())
     }
 }

@@ -97,7 +97,7 @@ fn an_ingress_is_reached_by_its_host_with_its_certificate() {
     let resolve = ["--resolve", &at[0], "--resolve", &at[1]];
     let ask = |more: &[&str]| curl(&client, &[&resolve[..], more].concat());
     wait_until("it is served", PATIENCE, || ask(&["http://shop.test/"]).map(drop));
-    assert_eq!(ask(&["http://shop.test/"]), Ok("served".into()));
+    assert_eq!(ask(&["-w", "%{http_code} %{redirect_url}", "http://shop.test/"]), Ok("308 https://shop.test/".into()));
     let version = ["-w", " %{http_version}", "--cacert", chain];
     assert_eq!(ask(&[&version[..], &["https://shop.test/"]].concat()), Ok("served\n 2".into()));
     assert_eq!(ask(&[&version[..], &["--http1.1", "https://shop.test/"]].concat()), Ok("served\n 1.1".into()));
@@ -112,7 +112,7 @@ fn an_ingress_is_reached_by_its_host_with_its_certificate() {
     a.kubectl(&["create", "ingress", "admin", "--rule=shop.test/admin*=web:80", auth]);
     a.kubectl(&["create", "ingress", "api", "--rule=shop.test/api*=missing:80"]);
     wait_until("guarded routes and routes without a backend answer 503 and have events", PATIENCE, || {
-        let status = |path: &str| ask(&["-o", "/dev/null", "-w", "%{http_code}", &format!("http://shop.test{path}")]);
+        let status = |path: &str| ask(&["-ko", "/dev/null", "-w", "%{http_code}", &format!("https://shop.test{path}")]);
         same([status("/")?, status("/%61dmin")?, status("/api/x")?], ["200", "503", "503"].map(String::from))?;
         let events = a.try_kubectl(&["get", "events", "-o", "jsonpath={.items[*].reason}"])?;
         same(["UnsupportedAccessControl", "BackendUnavailable"].map(|reason| events.contains(reason)), [true; 2])

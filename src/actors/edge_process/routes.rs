@@ -11,11 +11,15 @@ use shoal_controllers::networking::gateway;
 use shoal_edge::ingress::{IngressConfig, PeerSettings};
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, ResourceId};
+use shoal_plan::cluster::defaults::ClosedDefault;
+use shoal_plan::net::ingress::reach::backend_access;
 use shoal_plan::net::ingress::{IngressTranslator, nodes};
+use shoal_plan::net::policies::peers::PodDirectory;
 use shoal_plan::net::services::Services;
 use shoal_plan::net::{acme, ingress};
 use shoal_plan::{Follows, Snapshot, select};
-use shoal_route::table::MaterialKind;
+use shoal_route::access::BackendAccess;
+use shoal_route::table::{MaterialKind, RouteTable};
 use shoal_view::{ObjectCache, Subscription};
 
 /// How long a node without a vote or a record keeps serving, so that clients can follow the Ingresses' status.
@@ -53,6 +57,10 @@ pub(super) struct RouteSource {
     gateway_objects: Option<Arc<Subscription>>,
     secrets: Option<Arc<Subscription>>,
     config_maps: Option<Arc<Subscription>>,
+    /// Followed while a route has an external name.
+    policies: Option<Arc<Subscription>>,
+    /// Followed while there also is a NetworkPolicy.
+    pods: Option<Arc<Subscription>>,
     materials: MaterialReader,
     translator: IngressTranslator,
 }
@@ -68,6 +76,8 @@ impl RouteSource {
             gateway_objects: None,
             secrets: None,
             config_maps: None,
+            policies: None,
+            pods: None,
             materials,
             translator: IngressTranslator::default(),
         }
@@ -84,11 +94,17 @@ impl RouteSource {
         matches!(self.duty, Duty::Labelled | Duty::Default)
     }
 
-    /// Whether a Secret, a ConfigMap or an object of Gateway API that matters may have changed since the last call.
+    /// Whether a followed object that matters may have changed since the last call.
     pub fn take_changes(&self) -> bool {
         // The table does not name the objects that a Gateway lacks, so any object may be one of them.
         let has_gateways = self.config_maps.is_some();
-        let inboxes = [(&self.gateway_objects, true), (&self.secrets, has_gateways), (&self.config_maps, true)];
+        let inboxes = [
+            (&self.gateway_objects, true),
+            (&self.secrets, has_gateways),
+            (&self.config_maps, true),
+            (&self.policies, true),
+            (&self.pods, true),
+        ];
         let has_changed = inboxes.map(|(inbox, is_all_relevant)| {
             inbox.as_ref().map(|inbox| inbox.take()).is_some_and(|changes| {
                 changes.everything
@@ -122,8 +138,10 @@ impl RouteSource {
         let snapshot = if has_gateways { cache.snapshot() } else { snapshot };
         if !has_routes {
             self.translator = IngressTranslator::default();
+            self.policies = None;
+            self.pods = None;
         }
-        let config = has_routes.then(|| self.config(&snapshot, has_gateways));
+        let config = if has_routes { Some(self.config(&snapshot, has_gateways)?) } else { None };
         Some(match config.filter(|config| !config.routes.ports.is_empty()) {
             Some(config) => RouteDecision::Serve(config),
             // A worker without a label or a record is not sent Ingresses, so it cannot tell whether they still exist.
@@ -132,12 +150,13 @@ impl RouteSource {
         })
     }
 
-    fn config(&mut self, snapshot: &Snapshot, has_gateways: bool) -> IngressConfig {
+    fn config(&mut self, snapshot: &Snapshot, has_gateways: bool) -> Option<IngressConfig> {
         let services = snapshot.projection::<Services>();
         let mut routes = self.translator.translate(snapshot, &services).cloned().unwrap_or_default();
         if has_gateways {
             routes.merge(gateway::table(snapshot, &services));
         }
+        let access = Arc::new(self.backend_access(snapshot, &routes)?);
         let settings = snapshot.ingress_settings();
         routes.set_challenges(acme::challenges(snapshot), settings.http_port, settings.https_port);
         let mut wanted = routes.materials();
@@ -152,7 +171,21 @@ impl RouteSource {
             proxy_protocol_from: settings.proxy_protocol_from.clone(),
             default_certificate: settings.default_certificate.clone(),
         };
-        IngressConfig { routes, materials, peers }
+        Some(IngressConfig { routes, materials, peers, access })
+    }
+
+    /// What the external names of `routes` may lead to; `None` until the cache holds the policies and pods.
+    fn backend_access(&mut self, snapshot: &Snapshot, routes: &RouteTable) -> Option<BackendAccess> {
+        let users = routes.external_name_users();
+        let is_needed = !users.is_empty() && ClosedDefault::ProxyBackends.is_in_force(snapshot);
+        let (cache, handle) = (&self.cache, &self.handle);
+        follow(&mut self.policies, is_needed, &[id::NETWORK_POLICIES], cache, handle)?;
+        let has_policies = is_needed && cache.snapshot().list(id::NETWORK_POLICIES, None).next().is_some();
+        follow(&mut self.pods, has_policies, &[id::PODS], cache, handle)?;
+        if has_policies {
+            cache.keep::<PodDirectory>();
+        }
+        Some(if is_needed { backend_access(&cache.snapshot(), &users) } else { BackendAccess::default() })
     }
 }
 

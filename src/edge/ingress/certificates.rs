@@ -6,6 +6,9 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use shoal_model::Timestamp;
 
 /// Why a Secret is no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +71,17 @@ pub fn for_challenge(host: &str, key_authorization: &str) -> Option<Arc<Certifie
     certified(parameters.self_signed(&key).ok()?.pem().as_bytes(), key.serialize_pem().as_bytes()).map(Arc::new).ok()
 }
 
-fn is_valid_for(certificate: &CertifiedKey, name: &str) -> bool {
+/// Whether `now` is within the validity period of the certificate.
+pub fn is_current(certificate: &CertifiedKey, now: Timestamp) -> bool {
+    let leaf = certificate.cert.first().and_then(|leaf| X509Certificate::from_der(leaf).ok());
+    leaf.is_some_and(|(_, leaf)| {
+        let validity = leaf.validity();
+        (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&now.jiff().as_second())
+    })
+}
+
+/// Whether the certificate has `name` among its subject alternative names.
+pub fn is_valid_for(certificate: &CertifiedKey, name: &str) -> bool {
     let leaf = certificate.cert.first().and_then(|leaf| rustls::server::ParsedCertificate::try_from(leaf).ok());
     leaf.zip(name.try_into().ok()).is_some_and(|(leaf, name)| rustls::client::verify_server_name(&leaf, &name).is_ok())
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::materials::{MaterialSources, Materials, ObjectData};
 use super::traffic::{MeterIndex, RouteMeter, RouteMeters};
 use shoal_model::{Cidr, ObjectKey};
+use shoal_route::access::BackendAccess;
 use shoal_route::backend::RouteOwner;
 use shoal_route::delta::{MapDelta, TableDelta};
 use shoal_route::table::{MaterialKind, RouteTable};
@@ -20,6 +21,8 @@ pub struct IngressConfig {
     pub materials: MaterialSources,
     /// Settings for all routes.
     pub peers: PeerSettings,
+    /// The addresses that external names may lead to.
+    pub access: Arc<BackendAccess>,
 }
 
 /// Turns one [`IngressConfig`] into the next.
@@ -28,6 +31,8 @@ pub struct ConfigChange {
     routes: TableDelta,
     materials: MapDelta<(ObjectKey, MaterialKind), Arc<ObjectData>>,
     peers: PeerSettings,
+    /// `None` if it is unchanged.
+    access: Option<Arc<BackendAccess>>,
 }
 
 /// How the proxy treats clients, whichever route they use.
@@ -50,6 +55,7 @@ pub(super) struct ActiveConfig {
     pub routes: RouteTable,
     pub materials: Arc<Materials>,
     pub peers: PeerSettings,
+    pub access: Arc<BackendAccess>,
     meters: MeterIndex,
 }
 
@@ -60,22 +66,24 @@ impl ConfigChange {
             routes: TableDelta::between(&old.routes, &new.routes),
             materials: MapDelta::between(Some(&old.materials), &new.materials),
             peers: new.peers.clone(),
+            access: (old.access != new.access).then(|| Arc::clone(&new.access)),
         }
     }
 
     /// The configuration after `old`.
     pub(super) fn apply(self, old: &ActiveConfig) -> IngressConfig {
         let materials = self.materials.apply(Some(old.materials.sources()));
-        IngressConfig { routes: self.routes.apply(&old.routes), materials, peers: self.peers }
+        let access = self.access.unwrap_or_else(|| Arc::clone(&old.access));
+        IngressConfig { routes: self.routes.apply(&old.routes), materials, peers: self.peers, access }
     }
 }
 
 impl ActiveConfig {
     /// Reuses what `previous` has parsed, and the meters of the routes that remain.
     pub fn new(config: IngressConfig, previous: &Self, meters: &mut RouteMeters) -> Self {
-        let IngressConfig { routes, materials, peers } = config;
+        let IngressConfig { routes, materials, peers, access } = config;
         let meters = meters.configure(routes.owners(), &previous.meters);
-        Self { materials: previous.materials.updated(materials), routes, peers, meters }
+        Self { materials: previous.materials.updated(materials), routes, peers, access, meters }
     }
 
     /// The meter of an owner that is part of `self.routes`.

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::quota::OpenConnections;
 use super::{IngressProxy, dial, failover};
+use shoal_node::net::Protocol;
 use shoal_route::backend::{self, RouteBackend};
 use shoal_route::table::PortMode;
 
@@ -106,7 +107,7 @@ impl IngressProxy {
         mut datagrams: mpsc::Receiver<Queued>,
     ) -> Option<()> {
         let materials = self.config().materials.clone();
-        let to = self.destination(&backend, &materials).await.ok()?;
+        let to = self.destination(&backend, &materials, Protocol::Udp).await.ok()?;
         drop(materials);
         let endpoint = failover::choose(&to.endpoints, self.turn.fetch_add(1, Ordering::Relaxed), &[])?;
         let socket = dial::udp(endpoint).ok()?;

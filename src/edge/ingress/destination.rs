@@ -19,6 +19,8 @@ use shoal_route::backend::ServicePort;
 pub type EndpointsNow = Arc<dyn Fn(&ServicePort) -> Arc<[SocketAddr]> + Send + Sync>;
 /// Returns the Service port at a cluster IP, if its workload may sleep.
 type HeldPortLookup = Box<dyn Fn(SocketAddr) -> Option<ServicePort> + Send + Sync>;
+/// Returns whether the proxy may connect to an address.
+type EndpointCheck<'a> = Box<dyn Fn(SocketAddr) -> bool + Send + Sync + 'a>;
 
 /// Creates destinations.
 pub(crate) struct Destinations {
@@ -38,6 +40,7 @@ pub(super) struct Destination<'a> {
     /// Set if the endpoints are those of a Service, and can change during the request.
     service: Option<Cow<'a, ServicePort>>,
     usage: ServiceUse,
+    check: Option<EndpointCheck<'a>>,
 }
 
 /// Keeps the Service of a destination awake until it is dropped.
@@ -62,7 +65,7 @@ impl Destinations {
         let reference = known.unwrap_or_else(|| Arc::clone(self.used.write().entry(port.service.clone()).or_default()));
         let usage = ServiceUse { _reference: Some(reference) };
         let endpoints = (self.endpoints)(&port);
-        Destination { endpoints, tls: None, is_http2: false, source: self, service: Some(port), usage }
+        Destination { endpoints, tls: None, is_http2: false, source: self, service: Some(port), usage, check: None }
     }
 
     /// The addresses of a name. A cluster IP of a workload that may sleep stands for its Service, because a wake-up can
@@ -72,7 +75,7 @@ impl Destinations {
             return self.service(Cow::Owned(port));
         }
         let usage = ServiceUse { _reference: None };
-        Destination { endpoints, tls: None, is_http2: false, source: self, service: None, usage }
+        Destination { endpoints, tls: None, is_http2: false, source: self, service: None, usage, check: None }
     }
 
     /// Tests the endpoints of a port without using them.
@@ -93,8 +96,21 @@ impl<'a> Destination<'a> {
     /// Reads the Service's endpoints again.
     pub fn refresh(&mut self) {
         if let Some(port) = &self.service {
-            self.endpoints = (self.source.endpoints)(port);
+            self.set_endpoints((self.source.endpoints)(port));
         }
+    }
+
+    /// Removes the endpoints that fail `check`, now and after each change.
+    pub fn restrict(&mut self, check: EndpointCheck<'a>) {
+        self.check = Some(check);
+        self.set_endpoints(Arc::clone(&self.endpoints));
+    }
+
+    pub fn set_endpoints(&mut self, endpoints: Arc<[SocketAddr]>) {
+        self.endpoints = match &self.check {
+            Some(is_permitted) => endpoints.iter().copied().filter(|endpoint| is_permitted(*endpoint)).collect(),
+            None => endpoints,
+        };
     }
 
     /// Whether `endpoint` has left the Service, and another one can take its traffic.

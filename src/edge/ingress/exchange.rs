@@ -21,6 +21,8 @@ pub(super) struct Exchange {
     pub has_forwarding: bool,
     pub body: ForwardedBody,
     pub client: Arc<Client>,
+    /// Whether the client uses HTTP, and no proxy before this one states that it has terminated TLS.
+    pub is_plain: bool,
     /// The validated host as the client sent it, possibly with a port.
     pub host: HeaderValue,
     /// The target as the client sent it.
@@ -49,6 +51,7 @@ impl Exchange {
             has_forwarding: self.has_forwarding,
             body,
             client: Arc::clone(&self.client),
+            is_plain: self.is_plain,
             host: self.host.clone(),
             materials: Arc::clone(&self.materials),
             permits: Vec::new(),

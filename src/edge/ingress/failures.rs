@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::destination::Destinations;
 use super::http1::call::ExchangeFault;
 use super::pool::SendError;
+use shoal_route::access::target_name;
 use shoal_route::backend::{BackendTarget, RouteBackend, RouteOwner};
 use shoal_route::failure::{BackendFailure, BackendFault, RETAINED_FOR};
 use shoal_route::table::RouteTable;
@@ -122,6 +123,10 @@ impl FailedAttempt {
         let mut detail = tls.map_or_else(|| error.to_string(), shoal_tls::explain);
         detail.truncate(detail.floor_char_boundary(MAX_DETAIL_BYTES));
         Self { cause, endpoint: Some(endpoint), detail }
+    }
+
+    pub fn not_permitted(host: &str, port: u16) -> Self {
+        Self { cause: BackendFault::NotPermitted, endpoint: None, detail: target_name(host, port) }
     }
 
     pub fn of_connection(endpoint: SocketAddr, error: &io::Error) -> Self {

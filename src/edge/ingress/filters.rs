@@ -4,6 +4,7 @@ mod access;
 mod cors;
 mod edits;
 mod external_auth;
+pub(super) mod https;
 mod shadow;
 mod urls;
 mod variables;
@@ -35,6 +36,7 @@ impl IngressProxy {
         for filter in filters.into_iter().flatten() {
             let answer = match filter {
                 RouteFilter::RedirectToHttps { status } => urls::redirect_to_https(*status, exchange),
+                RouteFilter::PreferHttps(preference) => self.prefer_https(*preference, exchange),
                 RouteFilter::SourceRanges { allow, deny } => access::check_source(allow.as_deref(), deny, exchange),
                 RouteFilter::RateLimit(limit) => match self.rate_limits.admit(limit, exchange.client.ip) {
                     Some(permit) => {
@@ -81,7 +83,7 @@ impl IngressProxy {
             }
         }
         // Last, so that a mirror gets only admitted requests, as the backend gets them.
-        self.mirror(&mirrors, exchange).await.err().map(refusal)
+        self.mirror(&mirrors, &rule.owner, exchange).await.err().map(refusal)
     }
 
     /// As in nginx, a request for credentials takes precedence over 403, and a failure ends the request at once.

@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http::header::CONTENT_LENGTH;
+use http::header::{CONNECTION, CONTENT_LENGTH, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, Version};
 use hyper::body::Body as _;
@@ -16,13 +16,15 @@ use super::body::ForwardedBody;
 use super::destination::Destination;
 use super::exchange::{Exchange, HeadView};
 use super::failures::FailedAttempt;
-use super::headers::ForwardingHeaders;
+use super::headers::{Client, ForwardingHeaders};
 use super::http1::call::ExchangeFault;
 use super::materials::Materials;
 use super::pool::{Connector, SendError, UpstreamBody};
+use super::reach::Reach;
 use super::response::{self, Reply, ResponseBody};
 use super::{IngressProxy, dashboard, failover, headers, workers};
-use shoal_route::backend::{BackendTarget, BackendTls, RouteBackend};
+use shoal_node::net::Protocol;
+use shoal_route::backend::{BackendTarget, BackendTls, ExternalHost, RouteBackend};
 use shoal_route::failure::BackendFault;
 use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, RouteRule, cookie};
 
@@ -49,6 +51,7 @@ struct Attempts<'a> {
     backend: &'a RouteBackend,
     to: Destination<'a>,
     policy: &'a ForwardPolicy,
+    client: &'a Client,
     head: &'a mut Parts,
     forwarding: Option<ForwardingHeaders<'a>>,
     body: &'a mut ForwardedBody,
@@ -83,7 +86,7 @@ impl IngressProxy {
         {
             return Ok(redirect);
         }
-        let mut to = self.destination(backend, &exchange.materials).await?;
+        let mut to = self.destination(backend, &exchange.materials, Protocol::Tcp).await?;
         to.is_http2 |= headers::is_grpc(&exchange.head) && !matches!(backend.target, BackendTarget::Dashboard(_));
         if exchange.body.is_too_large() {
             return Err(StatusCode::PAYLOAD_TOO_LARGE);
@@ -100,9 +103,12 @@ impl IngressProxy {
         let pinned = policy.affinity.as_ref().and_then(|affinity| pinned(affinity, &exchange.head, &to.endpoints));
         let forwarding =
             (!exchange.has_forwarding).then_some(ForwardingHeaders { client: &exchange.client, host: &exchange.host });
-        let mut attempts =
-            Attempts { backend, to, policy, head: &mut exchange.head, forwarding, body: &mut exchange.body, deadline };
-        let (answer, endpoint, deadline) = match self.try_endpoints(&mut attempts, pinned).await {
+        let client = &*exchange.client;
+        let first = client.bound.endpoint(client.ip, &to.endpoints).or(pinned);
+        let is_http1 = exchange.head.version < Version::HTTP_2;
+        let (head, body) = (&mut exchange.head, &mut exchange.body);
+        let mut attempts = Attempts { backend, to, policy, client, head, forwarding, body, deadline };
+        let (answer, endpoint, deadline) = match self.try_endpoints(&mut attempts, first).await {
             Err(StatusCode::SERVICE_UNAVAILABLE) => Box::pin(self.try_when_awake(&mut attempts)).await?,
             outcome => outcome?,
         };
@@ -115,18 +121,24 @@ impl IngressProxy {
             exchange.cookies.extend(HeaderValue::try_from(value).ok().map(|value| (value, true)));
         }
         let (mut head, body) = answer.into_parts();
-        if head.status != StatusCode::SWITCHING_PROTOCOLS {
+        if head.status == StatusCode::SWITCHING_PROTOCOLS {
+            headers::remove_connection_options(&mut head.headers, &[CONNECTION, UPGRADE]);
+        } else {
             headers::end_hop(&mut head.headers, policy.has_nginx_defaults);
+            if is_http1 && body.ends_binding() {
+                head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            }
         }
         head.version = Version::HTTP_11;
         Ok(Response::from_parts(head, ResponseBody::upstream(body, usage, deadline, policy.read_timeout)))
     }
 
-    /// Resolves a backend. A missing certificate or CA bundle gives 503.
+    /// Resolves a backend. A missing certificate or CA bundle gives 503, and an address that is not permitted 403.
     pub(super) async fn destination<'a>(
         &'a self,
         backend: &'a RouteBackend,
         materials: &Materials,
+        protocol: Protocol,
     ) -> Result<Destination<'a>, StatusCode> {
         let client = |tls: &BackendTls| materials.backend(tls).ok_or(StatusCode::SERVICE_UNAVAILABLE);
         let (tls, is_http2, mut to) = match &backend.target {
@@ -153,11 +165,44 @@ impl IngressProxy {
                     client(&BackendTls { server_name, ..tls.clone() })
                 };
                 let tls = backend.tls.as_deref().map(named).transpose()?;
-                (tls, host.is_h2c, self.destinations.external(endpoints))
+                (tls, host.is_h2c, self.restrict(self.destinations.external(endpoints), backend, host, protocol)?)
             }
         };
         (to.tls, to.is_http2) = (tls, is_http2);
         Ok(to)
+    }
+
+    /// Limits `to` to the addresses that the namespace of the route may reach.
+    fn restrict<'a>(
+        &'a self,
+        mut to: Destination<'a>,
+        backend: &'a RouteBackend,
+        host: &ExternalHost,
+        protocol: Protocol,
+    ) -> Result<Destination<'a>, StatusCode> {
+        let namespace = &*backend.owner.namespace;
+        if self.config.read().access.is_exempt(namespace, host) {
+            return Ok(to);
+        }
+        let services = self.services.get().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        let has_addresses = !to.endpoints.is_empty();
+        // The tables are read for each check, because a workload that wakes has new pods.
+        to.restrict(Box::new(move |endpoint| {
+            Reach { access: &self.config().access, services: &services(), namespace, protocol }.permits(endpoint)
+        }));
+        if has_addresses && to.endpoints.is_empty() {
+            self.failing.count_failure(backend, FailedAttempt::not_permitted(&host.name, host.port));
+            return Err(StatusCode::FORBIDDEN);
+        }
+        Ok(to)
+    }
+
+    /// Whether the client has a bound connection to an endpoint of `backend`.
+    pub(super) fn has_bound_endpoint(&self, backend: &RouteBackend, client: &Client) -> bool {
+        let BackendTarget::Service(port) = &backend.target else { return false };
+        backend.weight > 0
+            && !client.bound.is_empty()
+            && self.destinations.test(port, |endpoints| client.bound.endpoint(client.ip, endpoints).is_some())
     }
 
     /// Whether the request's affinity cookie names an endpoint of `backend`.
@@ -198,7 +243,10 @@ impl IngressProxy {
                 }
                 break;
             };
-            attempts.to.endpoints = endpoints.into();
+            attempts.to.set_endpoints(endpoints.into());
+            if attempts.to.endpoints.is_empty() {
+                return Err(StatusCode::FORBIDDEN);
+            }
             match self.try_endpoints(attempts, None).await {
                 Err(StatusCode::SERVICE_UNAVAILABLE) => {}
                 outcome => return outcome,
@@ -276,9 +324,9 @@ impl IngressProxy {
         endpoint: SocketAddr,
         deadline: Option<Instant>,
     ) -> Result<Response<UpstreamBody>, Failure> {
-        let Attempts { to, policy, head, forwarding, body, .. } = attempts;
+        let Attempts { to, policy, client, head, forwarding, body, .. } = attempts;
         let timeout = policy.connect_timeout.unwrap_or(failover::CONNECT);
-        let connector = Connector { endpoint, tls: to.tls.as_deref(), is_http2: to.is_http2, timeout };
+        let connector = Connector { endpoint, tls: to.tls.as_deref(), is_http2: to.is_http2, timeout, client };
         let (head, upload) = (&**head, body.handle());
         let is_connected = AtomicBool::new(false);
         let take_body = || {

@@ -7,6 +7,8 @@ use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, T
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 
+use super::bound::BoundConnections;
+use super::http1::fields;
 use super::nginx;
 use shoal_model::Cidr;
 use shoal_route::rule::ForwardPolicy;
@@ -61,6 +63,8 @@ pub struct Client {
     pub tls: Option<Arc<TlsSession>>,
     /// Whether the client uses HTTPS, to this proxy or to a trusted one before it.
     pub is_https: bool,
+    /// The backend connections that close with this connection.
+    pub bound: Arc<BoundConnections>,
     /// The values of `X-Forwarded-For` and `X-Forwarded-Host` behind a trusted proxy.
     forwarded: [Option<HeaderValue>; 2],
 }
@@ -113,6 +117,7 @@ impl Client {
             local,
             tls,
             is_https,
+            bound: Arc::default(),
             forwarded: [None, None],
         }
     }
@@ -206,7 +211,14 @@ pub fn check(head: &Parts) -> Result<(), StatusCode> {
     let has_repeats = has_repeated_name(&head.headers);
     let count = |name| head.headers.get_all(name).iter().count();
     let has_two_framings = head.headers.contains_key(TRANSFER_ENCODING) && head.headers.contains_key(CONTENT_LENGTH);
+    // RFC 9112, section 3.2; RFC 9113, section 8.3.1.
+    let lacks_host = match head.version {
+        Version::HTTP_10 => false,
+        Version::HTTP_11 => !head.headers.contains_key(HOST),
+        _ => head.uri.authority().is_none() && !head.headers.contains_key(HOST),
+    };
     if has_two_framings
+        || lacks_host
         || has_repeats && [HOST, CONTENT_LENGTH, TRANSFER_ENCODING].into_iter().any(|name| count(name) > 1)
     {
         return Err(StatusCode::BAD_REQUEST);
@@ -293,6 +305,12 @@ pub fn upgrades(headers: &HeaderMap) -> bool {
     headers.contains_key(UPGRADE) && headers.get_all(UPGRADE).iter().all(is_other)
 }
 
+/// Whether a 101 response switches only to protocols that the client has `offered` (RFC 9110, section 7.8).
+pub fn accepts_switch(offered: &HeaderValue, response: &HeaderMap) -> bool {
+    let is_offered = |protocol: &[u8]| fields::elements(offered).any(|one| one.eq_ignore_ascii_case(protocol));
+    response.contains_key(UPGRADE) && response.get_all(UPGRADE).iter().flat_map(fields::elements).all(is_offered)
+}
+
 /// Turns the client's headers into those for the endpoint, still without the [`ForwardingHeaders`].
 /// `listed` is `ingress.trusted_headers`.
 pub fn forward(
@@ -334,6 +352,7 @@ pub fn forward(
 /// Removes the hop-by-hop headers. nginx forwards `Proxy-Authorization` and `Proxy-Authenticate`, which some
 /// authentication services use to leave `Authorization` to the application.
 pub fn end_hop(headers: &mut HeaderMap, has_nginx_defaults: bool) {
+    remove_connection_options(headers, &[]);
     if headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str())) {
         for name in HOP_BY_HOP.into_iter().filter(|name| !(has_nginx_defaults && name.starts_with("proxy-auth"))) {
             headers.remove(name);
@@ -342,15 +361,21 @@ pub fn end_hop(headers: &mut HeaderMap, has_nginx_defaults: bool) {
     headers.remove(CONNECTION);
 }
 
+/// Removes the headers that `Connection` names (RFC 9110, section 7.6.1), except for those in `kept`.
+pub fn remove_connection_options(headers: &mut HeaderMap, kept: &[HeaderName]) {
+    // `end_hop` removes `Keep-Alive` without allocating.
+    let values = headers.get_all(CONNECTION).iter().filter(|all| !all.as_bytes().eq_ignore_ascii_case(b"keep-alive"));
+    let named = values.flat_map(fields::elements).filter_map(|name| HeaderName::from_bytes(name).ok());
+    for name in named.filter(|name| !kept.contains(name)).collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
 /// Removes the headers that describe the client's connection, except for an upgrade and the offer of trailers.
 fn end_client_hop(headers: &mut HeaderMap, has_nginx_defaults: bool) {
     let upgrade = headers.get(UPGRADE).filter(|_| upgrades(headers)).cloned();
     let trailers = headers.get(TE).filter(|te| *te == "trailers").cloned();
-    // Headers that `Connection` names are about this connection, too. `end_hop` removes `Keep-Alive`.
-    let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-    let named = named.filter(|all| !all.eq_ignore_ascii_case("keep-alive")).flat_map(|all| all.split(','));
-    let named: Vec<HeaderName> = named.filter_map(|name| name.trim().parse().ok()).collect();
-    named.into_iter().chain([UPGRADE]).for_each(|name| drop(headers.remove(name)));
+    headers.remove(UPGRADE);
     end_hop(headers, has_nginx_defaults);
     if let Some(upgrade) = upgrade {
         headers.insert(UPGRADE, upgrade);

@@ -122,6 +122,9 @@ impl IngressProxy {
                 if let ready @ Poll::Ready(_) = server.poll_request(context) {
                     return ready;
                 }
+                if server.is_idle() && client.bound.poll_closed(context).is_ready() {
+                    return Poll::Ready(None);
+                }
                 if !is_closing && server.is_idle() && closed.as_mut().poll(context).is_ready() {
                     is_closing = true;
                     deadline.as_mut().reset(Instant::now() + IDLE_WHILE_DRAINING);

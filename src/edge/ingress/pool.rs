@@ -19,8 +19,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::body::{BodyError, ForwardedBody};
+use super::bound::{Binding, BoundConnections, authenticates_connection};
 use super::dial::{self, TlsClient};
-use super::headers::ForwardingHeaders;
+use super::headers::{Client, ForwardingHeaders};
 use super::http1::call::{EndpointCall, ExchangeFault};
 use super::http1::head::MAX_RESPONSE_HEAD;
 use super::http1::wire::{BufferedStream, ByteStream};
@@ -59,6 +60,7 @@ pub(super) struct Connector<'a> {
     pub tls: Option<&'a TlsClient>,
     pub is_http2: bool,
     pub timeout: Duration,
+    pub client: &'a Client,
 }
 
 /// Why there is no response.
@@ -81,11 +83,15 @@ pub(super) enum UpstreamBody {
     Http2(Incoming),
 }
 
-/// Returns its connection to the pool if the exchange is complete when it is dropped.
+/// Returns its connection to its owner if the exchange is complete when it is dropped.
 pub(super) struct PooledCall {
-    idle: IdleConnections,
-    key: PoolKey,
+    owner: ConnectionOwner,
     call: Option<Box<EndpointCall>>,
+}
+
+enum ConnectionOwner {
+    Pool(IdleConnections, PoolKey),
+    Client(Arc<BoundConnections>, Binding),
 }
 
 impl Pool {
@@ -99,10 +105,14 @@ impl Pool {
         body: impl Fn() -> ForwardedBody,
         may_repeat: impl Fn() -> bool,
     ) -> Result<Response<UpstreamBody>, SendError> {
+        let has_credentials = authenticates_connection(&head.headers);
         if to.is_http2 {
-            return Box::pin(self.send_http2(to, || to.http2_request(head, forwarding, body()), may_repeat)).await;
+            let build = || to.http2_request(head, forwarding, body());
+            return Box::pin(self.send_http2(to, has_credentials, build, may_repeat)).await;
         }
-        let mut idle = self.take_idle(to.key());
+        let bound = to.client.bound.take(to.binding());
+        let is_bound = has_credentials || bound.is_some();
+        let mut idle = if is_bound { bound.flatten() } else { self.take_idle(to.key()) };
         loop {
             let is_reused = idle.is_some();
             let wire = match idle.take() {
@@ -115,7 +125,13 @@ impl Pool {
             }
             match poll_fn(|context| call.poll_head(context)).await {
                 Ok(head) => {
-                    let call = PooledCall { idle: Arc::clone(self.http1.local()), key: to.key(), call: Some(call) };
+                    let owner = if is_bound || authenticates_connection(&head.headers) {
+                        to.client.bound.put(to.binding(), None);
+                        ConnectionOwner::Client(Arc::clone(&to.client.bound), to.binding())
+                    } else {
+                        ConnectionOwner::Pool(Arc::clone(self.http1.local()), to.key())
+                    };
+                    let call = PooledCall { owner, call: Some(call) };
                     return Ok(Response::from_parts(head, UpstreamBody::Http1(call)));
                 }
                 Err(ExchangeFault::Closed | ExchangeFault::Io(_)) if is_reused && may_repeat() => {}
@@ -156,15 +172,19 @@ impl Pool {
         }
     }
 
+    /// HTTP/2 does not support NTLM or Negotiate, but an endpoint may still remember the login for its connection. A
+    /// request that `is_private` therefore gets a connection of its own.
     async fn send_http2(
         &self,
         to: Connector<'_>,
+        is_private: bool,
         build: impl Fn() -> Request<ForwardedBody>,
         may_repeat: impl Fn() -> bool,
     ) -> Result<Response<UpstreamBody>, SendError> {
         let mut is_first = true;
         loop {
-            let (mut sender, is_reused) = self.http2_sender(to).await?;
+            let (mut sender, is_reused) =
+                if is_private { (to.open_http2().await?, false) } else { self.http2_sender(to).await? };
             match sender.try_send_request(build()).await {
                 Ok(response) => return Ok(response.map(UpstreamBody::Http2)),
                 Err(error) if is_first && is_reused && (error.message().is_some() || may_repeat()) => is_first = false,
@@ -186,12 +206,7 @@ impl Pool {
         if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok((sender.clone(), true));
         }
-        let stream = TokioIo::new(to.open(b"h2").await?);
-        let mut builder = http2::Builder::new(TokioExecutor::new());
-        let handshake = builder.max_header_list_size(MAX_RESPONSE_HEAD as u32).handshake(stream);
-        let (sender, driver) = handshake.await.map_err(|error| SendError::Exchange(error.into()))?;
-        // Ends with the connection.
-        shoal_world::task::spawn_bounded(driver);
+        let sender = to.open_http2().await?;
         Ok((slot.insert(sender).clone(), false))
     }
 }
@@ -199,6 +214,21 @@ impl Pool {
 impl Connector<'_> {
     fn key(&self) -> PoolKey {
         (self.endpoint, self.tls.map_or(0, |tls| tls.id))
+    }
+
+    fn binding(&self) -> Binding {
+        let (endpoint, tls_id) = self.key();
+        Binding { client: self.client.ip, endpoint, tls_id }
+    }
+
+    async fn open_http2(&self) -> Result<http2::SendRequest<ForwardedBody>, SendError> {
+        let stream = TokioIo::new(self.open(b"h2").await?);
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        let handshake = builder.max_header_list_size(MAX_RESPONSE_HEAD as u32).handshake(stream);
+        let (sender, driver) = handshake.await.map_err(|error| SendError::Exchange(error.into()))?;
+        // Ends with the connection.
+        shoal_world::task::spawn_bounded(driver);
+        Ok(sender)
     }
 
     async fn open(&self, protocol: &[u8]) -> Result<Box<dyn ByteStream>, SendError> {
@@ -265,6 +295,14 @@ impl UpstreamBody {
         }
     }
 
+    /// Whether the endpoint closes a connection that is bound to the client.
+    pub fn ends_binding(&self) -> bool {
+        let Self::Http1(PooledCall { owner: ConnectionOwner::Client(..), call: Some(call) }) = self else {
+            return false;
+        };
+        !call.keeps_alive()
+    }
+
     /// The connection of a 101 response, once the whole request is sent.
     pub async fn into_upgraded(self) -> Option<BufferedStream> {
         let Self::Http1(mut pooled) = self else { return None };
@@ -276,12 +314,27 @@ impl Drop for PooledCall {
     fn drop(&mut self) {
         let Some(call) = self.call.take_if(|call| call.discard_response()) else { return };
         if !call.is_sent() && tokio::runtime::Handle::try_current().is_ok() {
-            shoal_world::task::spawn_bounded(async { drop(finish_upload(call).await) });
+            // An endpoint may challenge before it reads the body, and expects the reply on the same connection.
+            let bound = match &self.owner {
+                ConnectionOwner::Client(bound, binding) if call.keeps_alive() => Some((Arc::clone(bound), *binding)),
+                _ => None,
+            };
+            shoal_world::task::spawn_bounded(async {
+                let wire = finish_upload(call).await.filter(|wire| wire.input.is_empty());
+                if let Some((wire, (bound, binding))) = wire.zip(bound) {
+                    bound.put(binding, Some(wire));
+                }
+            });
         } else if let Some(wire) = call.into_idle() {
-            let mut all = self.idle.lock();
-            let idle = all.entry(self.key).or_default();
-            if idle.len() < MAX_IDLE {
-                idle.push((wire, 0));
+            match &self.owner {
+                ConnectionOwner::Client(bound, binding) => bound.put(*binding, Some(wire)),
+                ConnectionOwner::Pool(all, key) => {
+                    let mut all = all.lock();
+                    let idle = all.entry(*key).or_default();
+                    if idle.len() < MAX_IDLE {
+                        idle.push((wire, 0));
+                    }
+                }
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use http::header::{ALT_SVC, CONTENT_LENGTH, EXPECT, HeaderValue, ORIGIN};
+use http::header::{ALT_SVC, CONTENT_LENGTH, EXPECT, HeaderValue, ORIGIN, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode, Version};
 use hyper::body::Body;
@@ -15,6 +15,7 @@ use super::body::{BodyError, ForwardedBody};
 use super::config::ActiveConfig;
 use super::exchange::{Exchange, HeadView};
 use super::filters::finish_response;
+use super::filters::https::{CHALLENGE_PATH, claims_https};
 use super::headers::{self, Client};
 use super::http1::target::RawTarget;
 use super::materials::Materials;
@@ -29,8 +30,6 @@ use shoal_route::table::{PortMode, RouterName, TlsListener, Unrouted};
 
 /// Target of the access log, at level `debug`.
 const ACCESS_LOG: &str = "shoal::ingress";
-/// The start of the path of an HTTP-01 challenge (RFC 8555, section 8.3).
-const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// What a request needs of the configuration. A slow request thus keeps no old route table in memory.
 struct Selection {
@@ -52,7 +51,8 @@ struct RoutedRequest {
     rules: (Arc<[RouteRule]>, usize),
     backend: Option<usize>,
     metered: Option<MeteredRequest>,
-    may_upgrade: bool,
+    /// The protocols to which the connection may switch.
+    offered: Option<HeaderValue>,
 }
 
 /// A backend's response with `X-Accel-Redirect`.
@@ -117,9 +117,9 @@ impl IngressProxy {
             Unrouted::TooCostly => refuse(StatusCode::URI_TOO_LONG),
             Unrouted::Ambiguous => refuse(StatusCode::BAD_REQUEST),
         })?;
-        let backend = self.choose_backend(rule, head);
-        let owner = backend.and_then(|at| rule.backends.get(at)).map_or(&rule.owner, |backend| &backend.owner);
         let forwarded = client.behind_proxy(&head.headers, &config.peers.trusted_proxies);
+        let backend = self.choose_backend(rule, head, forwarded.as_ref().unwrap_or(client));
+        let owner = backend.and_then(|at| rule.backends.get(at)).map_or(&rule.owner, |backend| &backend.owner);
         let listed = &config.peers.trusted_headers;
         Ok(Selection {
             rules: (Arc::clone(rules), index),
@@ -145,12 +145,14 @@ impl IngressProxy {
         Some(())
     }
 
-    /// The backend that has the endpoint of the affinity cookie, or else one by weight.
-    fn choose_backend(&self, rule: &RouteRule, head: &Parts) -> Option<usize> {
+    /// The backend that has the endpoint of a bound connection or of the affinity cookie, or else one by weight.
+    fn choose_backend(&self, rule: &RouteRule, head: &Parts, client: &Client) -> Option<usize> {
         if let [only] = rule.backends.as_slice() {
             return (only.weight > 0).then_some(0);
         }
-        rule.backends.iter().position(|backend| self.has_pinned_endpoint(rule, backend, head)).or_else(|| {
+        let bound = rule.backends.iter().position(|backend| self.has_bound_endpoint(backend, client));
+        let pinned = || rule.backends.iter().position(|backend| self.has_pinned_endpoint(rule, backend, head));
+        bound.or_else(pinned).or_else(|| {
             let chosen = backend::choose(&rule.backends, self.next_turn())?;
             rule.backends.iter().position(|backend| std::ptr::eq(backend, chosen))
         })
@@ -168,6 +170,8 @@ impl IngressProxy {
             meter.begin()
         });
         let may_upgrade = head.version == Version::HTTP_11 && headers::upgrades(&head.headers);
+        let offered = may_upgrade.then(|| head.headers.get(UPGRADE).cloned()).flatten();
+        let is_plain = !client.is_https && !claims_https(&head.headers);
         let listed = trusted_headers.as_deref().unwrap_or_default();
         body.hide_trailers(listed);
         headers::forward(&mut head.headers, &host, &client, policy, listed);
@@ -178,6 +182,7 @@ impl IngressProxy {
             has_forwarding: false,
             body,
             client,
+            is_plain,
             host,
             original,
             materials,
@@ -186,12 +191,12 @@ impl IngressProxy {
             id,
             scope: None,
         };
-        RoutedRequest { exchange, rules: (rules, index), backend, metered, may_upgrade }
+        RoutedRequest { exchange, rules: (rules, index), backend, metered, offered }
     }
 
     /// Takes a reference, because a future with large arguments is copied as a whole when it is awaited.
     async fn respond(self: &Arc<Self>, request: &mut RoutedRequest) -> Reply {
-        let RoutedRequest { exchange, rules: (rules, index), backend, metered, may_upgrade } = request;
+        let RoutedRequest { exchange, rules: (rules, index), backend, metered, offered } = request;
         let Some(rule) = rules.get(*index) else {
             return refusal(StatusCode::INTERNAL_SERVER_ERROR);
         };
@@ -199,7 +204,9 @@ impl IngressProxy {
             Ok(answer) => answer,
             Err(redirect) => Box::pin(self.follow_redirects(*redirect, exchange)).await.unwrap_or_else(refusal),
         };
-        if answer.status() == StatusCode::SWITCHING_PROTOCOLS && !*may_upgrade {
+        if answer.status() == StatusCode::SWITCHING_PROTOCOLS
+            && !offered.as_ref().is_some_and(|offered| headers::accepts_switch(offered, answer.headers()))
+        {
             answer = refusal(StatusCode::BAD_GATEWAY);
         }
         metered.iter_mut().for_each(|metered| metered.respond(answer.status()));
@@ -243,6 +250,11 @@ impl IngressProxy {
                 exchange.head.headers = headers;
             }
             return Err(Box::new(InternalRedirect { target, headers: answer.into_parts().0.headers }));
+        }
+        for filter in &rule.filters {
+            if let RouteFilter::PreferHttps(preference) = filter {
+                self.protect_password(*preference, exchange, &mut answer);
+            }
         }
         finish_response(filters, origin.as_ref(), exchange, &mut answer);
         Ok(answer)
@@ -308,6 +320,7 @@ fn ignores_request_headers(filter: &RouteFilter) -> bool {
     matches!(
         filter,
         RouteFilter::RedirectToHttps { .. }
+            | RouteFilter::PreferHttps(_)
             | RouteFilter::SourceRanges { .. }
             | RouteFilter::RateLimit(_)
             | RouteFilter::ResponseHeaders(_)
@@ -318,6 +331,7 @@ fn keeps_request_headers(filter: &RouteFilter) -> bool {
     matches!(
         filter,
         RouteFilter::RedirectToHttps { .. }
+            | RouteFilter::PreferHttps(_)
             | RouteFilter::SourceRanges { .. }
             | RouteFilter::RateLimit(_)
             | RouteFilter::Cors(_)

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::failures::FailedAttempt;
 use super::{IngressProxy, dial, failover, splice};
+use shoal_node::net::Protocol;
 use shoal_route::backend::{self, RouteBackend};
 use shoal_route::failure::BackendFault;
 
@@ -23,12 +24,16 @@ impl IngressProxy {
     ) -> Option<()> {
         let backend = backend::choose(&backends, self.next_turn())?;
         let materials = self.config().materials.clone();
-        let to = self.destination(backend, &materials).await.ok()?;
+        let mut to = self.destination(backend, &materials, Protocol::Tcp).await.ok()?;
         drop(materials);
         let counted = (!to.may_sleep()).then_some(backend);
         let (mut stream, endpoint) = match self.connect_any(&to.endpoints, counted).await {
             Some(connected) => connected,
-            None => self.connect_any(&to.hold()?.endpoints().await?, counted).await?,
+            None => {
+                let awake = to.hold()?.endpoints().await?;
+                to.set_endpoints(awake.into());
+                self.connect_any(&to.endpoints, counted).await?
+            }
         };
         if let Some(tls) = &to.tls {
             let handshake = timeout(5 * failover::CONNECT, tls.connect(stream, None));

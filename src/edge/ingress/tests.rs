@@ -20,15 +20,18 @@ use super::*;
 use crate::sockets::SocketSet;
 
 mod access;
+mod bound;
 mod dashboard_requests;
 mod failover;
 mod failures;
 mod filters;
+mod https;
 mod limits;
 mod listeners;
 mod nginx_defaults;
 mod policies;
 mod protocols;
+mod reach;
 mod site;
 mod snippets;
 mod traffic;

@@ -111,7 +111,7 @@ impl IngressProxy {
         Some(Next::Terminate { config, check, session, to })
     }
 
-    fn certificates(&self, active: &ActiveConfig, termination: &Termination) -> FirstFitting {
+    pub(super) fn certificates(&self, active: &ActiveConfig, termination: &Termination) -> FirstFitting {
         let load = |secret| active.materials.certificate(secret).cloned();
         let mut all: Vec<_> = termination.certificates.iter().filter_map(load).collect();
         if all.is_empty() {

@@ -7,8 +7,9 @@
 //! - Who is served: `class` and `served` select Ingresses. `ownership` and `claim_times` assign hosts to namespaces.
 //!   `dashboard` recognizes the rules that publish the dashboard. `alias` gives a host further names.
 //! - The table: `translation` assembles it from each `host`, whose routes `precedence` orders and `rules` builds.
-//!   `snippets` adds their header filters.
+//!   `snippets` adds their header filters, and `https` the default redirect.
 //!   `incremental` repeats that only for the hosts that a change affects.
+//! - External names: `reach` limits the addresses that they lead to. `upgrade` exempts the routes of an older release.
 //! - Reports: `review` produces each `finding` with the help of `index`. `offline` does so for manifests.
 //!   `impact` classifies the ignored annotations.
 
@@ -20,6 +21,7 @@ mod class;
 pub mod dashboard;
 pub mod finding;
 mod host;
+mod https;
 mod impact;
 mod incremental;
 pub mod index;
@@ -29,12 +31,14 @@ pub mod ownership;
 mod parsed;
 mod paths;
 mod precedence;
+pub mod reach;
 pub mod review;
 mod rules;
 mod secrets;
 mod served;
 mod snippets;
 mod translation;
+pub mod upgrade;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -47,7 +51,7 @@ pub use self::class::{
 use self::dashboard::DashboardHost;
 pub use self::incremental::IngressTranslator;
 pub use self::nodes::NODE_LABEL;
-pub use self::parsed::SHARE_HOST;
+pub use self::parsed::{ALLOW_HTTP_WRITES, INHERITED, SHARE_HOST};
 pub(super) use self::parsed::{HostTls, ParsedIngress};
 pub use self::secrets::referenced_secrets;
 use self::served::ServedIngress;

@@ -1,4 +1,5 @@
 //! Records when an Ingress claimed its hosts, and warns about an Ingress of the class `nginx` if Shoal serves that class.
+//! It also keeps an Ingress's exemption from the redirect to HTTPS if an update replaces all annotations.
 
 use std::sync::Arc;
 
@@ -8,10 +9,11 @@ use serde_json::Value;
 use super::plugin::{Admission, Reinvocation};
 use super::request::{AdmissionRequest, Operation};
 use crate::ingress_warnings::{class_name, has_own_class, warnings};
+use shoal_kube::json::at;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
 use shoal_plan::net::ingress::claim_times::{ADDED_HOSTS, after_create, after_update};
-use shoal_plan::net::ingress::{ClassDefaults, NGINX_CLASS};
+use shoal_plan::net::ingress::{ALLOW_HTTP_WRITES, ClassDefaults, INHERITED, NGINX_CLASS};
 use shoal_plan::write::set_at;
 use shoal_view::ObjectCache;
 
@@ -49,6 +51,10 @@ impl Admission for IngressHostClaims {
             set_at(object, &["metadata", "annotations", ADDED_HOSTS], claims);
         } else if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
             annotations.remove(ADDED_HOSTS);
+        }
+        let exemption = |ingress: &Value| at(ingress, "/metadata/annotations").get(ALLOW_HTTP_WRITES).cloned();
+        if request.old.and_then(exemption).is_some_and(|value| value == INHERITED) && exemption(object).is_none() {
+            set_at(object, &["metadata", "annotations", ALLOW_HTTP_WRITES], INHERITED);
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     one(
         "ingress.external_names",
         "true or false",
-        "Allow ExternalName Services as backends. They let a namespace publish whatever the proxy can reach, including the Services of other namespaces.",
+        "Allow ExternalName Services as backends. They reach what a pod of their namespace could, or what the owner of the target permits.",
         |s, v| parse::truth(v).map(|enabled| s.node.ingress.allows_external_names = enabled),
     )
     .live(),

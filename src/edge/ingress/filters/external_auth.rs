@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri}
 use super::edits;
 use crate::ingress::body::ForwardedBody;
 use crate::ingress::exchange::Exchange;
+use crate::ingress::failures::FailedAttempt;
 use crate::ingress::http1::fields::HeadSpelling;
 use crate::ingress::response::{self, Reply, refusal};
 use crate::ingress::{IngressProxy, headers};
@@ -35,6 +36,10 @@ impl IngressProxy {
         let verdict = match self.forward(Some(&policy), &backend, &mut request).await {
             Ok(verdict) => verdict.into_parts().0,
             Err(status) => {
+                if let (StatusCode::FORBIDDEN, BackendTarget::External(host)) = (status, &backend.target) {
+                    let counted = RouteBackend::new(backend.target.clone(), Arc::clone(owner));
+                    self.failing.count_failure(&counted, FailedAttempt::not_permitted(&host.name, host.port));
+                }
                 tracing::debug!(ingress = %owner.ingress, %status, "failed to reach the authentication service");
                 return Some(refusal(StatusCode::INTERNAL_SERVER_ERROR));
             }
@@ -82,7 +87,8 @@ fn subrequest(auth: &ExternalAuth, owner: &Arc<RouteOwner>, exchange: &Exchange)
     let name = url.host()?.trim_matches(['[', ']']).into();
     let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
     let target = BackendTarget::External(ExternalHost { name, port, is_h2c: false, is_relative: false });
-    let backend = RouteBackend { tls: is_tls.then(Arc::default), ..RouteBackend::new(target, Arc::default()) };
+    let backend =
+        RouteBackend { tls: is_tls.then(Arc::default), ..RouteBackend::new(target, Arc::new(owner.namespace_only())) };
 
     let (mut head, ()) = Request::new(()).into_parts();
     head.method = auth.method.as_deref().map_or(Some(Method::GET), |method| method.parse().ok())?;

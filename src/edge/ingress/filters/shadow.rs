@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::ingress::IngressProxy;
 use crate::ingress::body::ForwardedBody;
 use crate::ingress::exchange::Exchange;
-use shoal_route::backend::{RouteBackend, spread};
+use shoal_route::backend::{RouteBackend, RouteOwner, spread};
 use shoal_route::filter::ShadowBackend;
 
 /// A request with a larger body, or one of unknown length, is not mirrored.
@@ -24,6 +24,7 @@ impl IngressProxy {
     pub(super) async fn mirror(
         self: &Arc<Self>,
         mirrors: &[&Arc<ShadowBackend>],
+        owner: &RouteOwner,
         exchange: &mut Exchange,
     ) -> Result<(), StatusCode> {
         let is_chosen = |mirror: &&&Arc<ShadowBackend>| {
@@ -44,11 +45,10 @@ impl IngressProxy {
         for (mirror, permit) in chosen {
             let mut copy = exchange.copy(exchange.head.clone(), ForwardedBody::buffered(bytes.clone()));
             let proxy = Arc::clone(self);
+            let owner = Arc::new(owner.namespace_only());
             shoal_world::task::spawn_bounded(timeout(TIMEOUT, async move {
-                let backend = RouteBackend {
-                    tls: mirror.tls.clone(),
-                    ..RouteBackend::new(mirror.target.clone(), Arc::default())
-                };
+                let backend =
+                    RouteBackend { tls: mirror.tls.clone(), ..RouteBackend::new(mirror.target.clone(), owner) };
                 drop(proxy.forward(None, &backend, &mut copy).await);
                 drop(permit);
             }));

@@ -130,6 +130,11 @@ impl EndpointCall {
         self.upload.is_none() && self.wire.output.is_empty()
     }
 
+    /// Whether the endpoint keeps the connection open after this response.
+    pub fn keeps_alive(&self) -> bool {
+        self.keeps_alive
+    }
+
     /// The progress of an unfinished upload.
     pub fn uploaded(&self) -> Option<u64> {
         self.upload.as_ref().map(|(body, _)| body.handle().received())

@@ -41,7 +41,8 @@ async fn dashboard_requests_are_limited_per_client_and_in_total() {
     proxy.set_cluster_ca("");
     // Returns the request in flight, or the status of an immediate response.
     let send = |client: usize| {
-        let request = http::Request::get("https://ui.test/ui/").body(Empty::<Bytes>::new()).unwrap();
+        let request =
+            http::Request::get("https://ui.test/ui/").header("host", "ui.test").body(Empty::<Bytes>::new()).unwrap();
         let ip = IpAddr::from([127, 0, 1, u8::try_from(client).unwrap()]);
         let client = Arc::new(Client::new(ip, ([127, 0, 0, 1], 443).into(), Some(TlsSession::default())));
         let mut response = Box::pin(Arc::clone(&proxy).serve(request, client));

@@ -34,6 +34,8 @@ pub struct HostRoutes {
     pub client_validation: Option<Arc<ClientValidation>>,
     /// The backend that gets the TLS connections.
     pub passthrough: Option<RouteBackend>,
+    /// Whether a `tls` entry or passthrough covers the host.
+    pub has_tls: bool,
     /// Findings that involve more than one Ingress, each with the Ingress that it is about.
     pub conflicts: Vec<(ObjectKey, IngressFinding)>,
 }
@@ -50,6 +52,7 @@ impl HostRoutes {
         let mains: Vec<_> = with_rules().filter(|claim| claim.options().canary.is_none()).collect();
         let mut sources = host.apply_client_certificates(&mains, has_tls, services);
         host.apply_passthrough(&mut sources);
+        host.has_tls = has_tls || host.passthrough.is_some();
         let is_regex_host = mains.iter().any(has_nginx_regex);
         let mut routes = Vec::new();
         sources.iter().for_each(|source| precedence::push_routes(&mut routes, *source, is_regex_host));
@@ -76,7 +79,7 @@ impl HostRoutes {
 
     /// Builds the only route of a host that is reserved for the dashboard. The best protected request applies.
     pub fn dashboard(claims: &[HostClaim<'_>], has_tls: bool, services: BackendServices<'_>) -> Option<Self> {
-        let mut host = Self::default();
+        let mut host = Self { has_tls, ..Self::default() };
         let requests: Vec<_> = claims.iter().copied().filter(|claim| claim.dashboard().is_some()).collect();
         let sources = host.apply_client_certificates(&requests, has_tls, services);
         let source = sources.iter().min_by_key(|source| (!source.is_blocked, !source.is_restricted()))?;

@@ -20,6 +20,10 @@ use shoal_model::{CollectTree as _, ObjectKey};
 
 /// The namespaces, or `*`, that may use the hosts of this Ingress.
 pub const SHARE_HOST: &str = "shoal.dev/share-host";
+/// The annotation that limits the default redirect to HTTPS to GET and HEAD.
+pub const ALLOW_HTTP_WRITES: &str = "shoal.dev/allow-http-writes";
+/// The value of that annotation on an Ingress that is older than the redirect. It survives updates that omit it.
+pub const INHERITED: &str = "inherited";
 /// Maximum product of the size of the annotations and the number of routes. The table repeats them in each rule.
 const MAX_EXPANDED_BYTES: usize = 4 << 20;
 
@@ -42,6 +46,8 @@ pub struct ParsedIngress {
     pub shared_with: BTreeSet<String>,
     /// Whether it has the annotation that lets it publish the dashboard.
     pub may_publish_dashboard: bool,
+    /// Whether [`ALLOW_HTTP_WRITES`] is turned on.
+    pub allows_http_writes: bool,
 }
 
 /// The part of an Ingress that concerns one host.
@@ -105,6 +111,7 @@ impl ParsedIngress {
             hosts,
             shared_with: values::items(annotation(SHARE_HOST).unwrap_or_default()).map(str::to_owned).collect_tree(),
             may_publish_dashboard: annotation(dashboard::ANNOTATION) == Some("true"),
+            allows_http_writes: matches!(annotation(ALLOW_HTTP_WRITES), Some("true" | INHERITED)),
         };
         (parsed, findings)
     }

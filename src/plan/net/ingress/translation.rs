@@ -7,11 +7,13 @@ use std::sync::Arc;
 use super::alias::{self, wildcard_of};
 use super::backend::BackendServices;
 use super::host::HostRoutes;
+use super::https::{IngressesByName, prefer_https};
 use super::ownership::{SharedHosts, first_claim};
 use super::parsed::HostTls;
 use super::rules::{REDIRECT_STATUS, responding_rule};
 use super::served::{HostClaim, ServedIngress, by_host, sort_claims};
 use crate::Snapshot;
+use crate::cluster::defaults::ClosedDefault;
 use crate::net::proxy_settings::IngressSettings;
 use crate::net::services::Services;
 use shoal_kube::object::Object;
@@ -31,12 +33,15 @@ pub struct TranslationSettings {
     ingress: IngressSettings,
     shared_hosts: Arc<SharedHosts>,
     has_acme: bool,
+    /// Whether hosts with a valid certificate redirect to HTTPS by default.
+    pub prefers_https: bool,
 }
 
 impl TranslationSettings {
     pub fn of(snapshot: &Snapshot) -> Self {
         let ingress = snapshot.ingress_settings().clone();
-        Self { ingress, shared_hosts: SharedHosts::of(snapshot), has_acme: has_acme(snapshot) }
+        let prefers_https = ClosedDefault::HttpsRedirect.is_in_force(snapshot);
+        Self { ingress, shared_hosts: SharedHosts::of(snapshot), has_acme: has_acme(snapshot), prefers_https }
     }
 }
 
@@ -74,7 +79,7 @@ pub fn translate(snapshot: &Snapshot, services: &Services) -> Option<RouteTable>
 /// The entries of a host depend only on the claims to three patterns: the host, its wildcard and the empty pattern. If one
 /// of these is among the [`derived_hosts`] of another host, they also depend on the three patterns of that host.
 pub fn translate_claims(claims: &[HostClaim<'_>], settings: &TranslationSettings, services: &Services) -> RouteTable {
-    let TranslationSettings { ingress: settings, shared_hosts, has_acme } = settings;
+    let TranslationSettings { ingress: settings, shared_hosts, has_acme, prefers_https } = settings;
     let services = BackendServices { all: services, allows_external_names: settings.allows_external_names };
     let all = host_users(claims, shared_hosts);
     let secrets = |claim: &HostClaim<'_>| {
@@ -102,6 +107,9 @@ pub fn translate_claims(claims: &[HostClaim<'_>], settings: &TranslationSettings
         inherited.extend(settings.default_certificate.clone());
         inherited.dedup();
         certificates.insert(name, inherited);
+    }
+    if *prefers_https {
+        add_https_redirects(&mut hosts, claims, &certificates, settings);
     }
     assemble(hosts, &certificates, settings)
 }
@@ -231,6 +239,22 @@ fn add_www_redirects(hosts: &mut BTreeMap<String, HostRoutes>, users: &BTreeMap<
         let routes = hosts.entry(from).or_default();
         routes.plain_rules.iter_mut().for_each(|rules| rules.push(rule.clone()));
         routes.rules.push(rule);
+    }
+}
+
+/// Marks the hosts that can have a valid certificate: one of their own `tls` entries, or the default certificate.
+fn add_https_redirects(
+    hosts: &mut BTreeMap<String, HostRoutes>,
+    claims: &[HostClaim<'_>],
+    certificates: &HostCertificates<'_>,
+    settings: &IngressSettings,
+) {
+    let entries = claims.iter().map(|claim| ((claim.namespace(), &*claim.ingress.key.name), claim.ingress));
+    let ingresses: IngressesByName<'_> = entries.collect_tree();
+    for (name, host) in hosts {
+        if host.has_tls || settings.default_certificate.is_some() && lookup(certificates, name).is_none() {
+            prefer_https(host, &ingresses, settings.https_port);
+        }
     }
 }
 
