@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use shoal_kube::json::{at, list, text};
 use shoal_model::ObjectKey;
-use shoal_plan::net::ingress::{CONTROLLER, SHARE_HOST};
+use shoal_plan::net::ingress::{ALLOW_HTTP_WRITES, CONTROLLER, SHARE_HOST};
 use shoal_plan::write::set_at;
 
 use self::config::{CLASSES, INGRESSES, TraefikConfig, fields, non_empty, strings};
@@ -130,16 +130,30 @@ impl Translation<'_> {
     }
 
     fn add_host(&mut self, host: &str, parts: &[RoutePart<'_>]) {
+        let may_have_certificate = !self.config.all("tlsstores").is_empty()
+            || parts.iter().any(|part| !at(part.route.object, "/spec/tls").is_null());
         for (index, part) in parts.iter().enumerate() {
+            let plain_http = plain_http_annotation(part).filter(|_| may_have_certificate);
             let key = part.route.key;
             let place = format!("{}{}", non_empty(host).unwrap_or("*"), part.set.start());
             if part.is_original {
                 if let Some(object) = self.objects.get_mut(key).filter(|_| part.requires_https) {
                     annotate(object, &format!("{NGINX_PREFIX}force-ssl-redirect"), "true");
                 }
+                if let Some((object, (name, value))) = self.objects.get_mut(key).zip(plain_http)
+                    && at(object, "/metadata/annotations").get(&name).is_none()
+                {
+                    annotate(object, &name, value);
+                }
             } else if self.config.is_imported(self.objects, key) && !self.config.context.options.skip.contains(key) {
                 match output::serving_objects(self.config, host, part) {
-                    Ok(objects) => self.generated.extend(objects),
+                    Ok(mut objects) => {
+                        if let Some((name, value)) = &plain_http {
+                            let ingresses = objects.iter_mut().filter(|(key, _)| *key.resource == *INGRESSES);
+                            ingresses.for_each(|(_, ingress)| annotate(ingress, name, value));
+                        }
+                        self.generated.extend(objects);
+                    }
                     Err(why) => {
                         self.refuse(key, &why);
                         self.generated.extend([output::closing_ingress(&key.namespace, host, part)]);
@@ -264,6 +278,15 @@ impl Translation<'_> {
 
     fn warn(&mut self, key: &ObjectKey, message: &str) {
         self.warnings.insert((key.clone(), message.to_owned()));
+    }
+}
+
+/// The annotation that keeps the clients working that Traefik serves over HTTP, once the host has a valid certificate.
+fn plain_http_annotation(part: &RoutePart<'_>) -> Option<(String, &'static str)> {
+    match part.route.schemes {
+        _ if part.requires_https => None,
+        RouteSchemes::Http => Some((format!("{NGINX_PREFIX}ssl-redirect"), "false")),
+        _ => Some((ALLOW_HTTP_WRITES.to_owned(), "true")),
     }
 }
 

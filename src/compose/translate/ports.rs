@@ -12,6 +12,8 @@ use super::names::{HOST_LABEL, PORT_LABEL, is_dns_name, object_name};
 
 /// A range in `expose` can have thousands of ports.
 const MAX_LISTED_PORTS: usize = 100;
+/// The labels that limit the redirect to HTTPS. They become annotations of the Ingress.
+const REDIRECT_LABELS: [&str; 2] = ["nginx.ingress.kubernetes.io/ssl-redirect", "shoal.dev/allow-http-writes"];
 
 /// A protocol in upper case, and a port number.
 pub(super) type ProtocolPort = (String, u16);
@@ -169,8 +171,23 @@ fn add_ingress(draft: &mut ServiceDraft<'_>, declared: &BTreeSet<ProtocolPort>) 
     let rules: Vec<_> = hosts.iter().map(|host| json!({ "host": host, "http": http })).collect();
     let name = draft.name.clone();
     let spec = json!({ "tls": [{ "hosts": hosts, "secretName": format!("{name}-tls") }], "rules": rules });
-    draft.add_object("networking.k8s.io/v1", "Ingress", &name, json!({ "spec": spec }));
+    let annotations: Value =
+        REDIRECT_LABELS.into_iter().filter_map(|name| Some((name, read_switch(&labels.get(name))?))).collect();
+    draft.add_object(
+        "networking.k8s.io/v1",
+        "Ingress",
+        &name,
+        json!({ "metadata": { "annotations": annotations }, "spec": spec }),
+    );
     Some(port)
+}
+
+fn read_switch(key: &ModelKey<'_>) -> Option<String> {
+    let value = key.text()?.to_ascii_lowercase();
+    if !["true", "false"].contains(&value.as_str()) {
+        key.fail("expected true or false");
+    }
+    Some(value)
 }
 
 /// Adds a Service if it has ports, and returns its name.

@@ -142,6 +142,17 @@ fn network_policies_admit_peers_published_ports_and_the_proxy() {
 }
 
 #[test]
+fn redirect_labels_become_annotations_of_the_ingress() {
+    let site = |labels: &str| convert(&[&format!("expose: [80], labels: {{shoal.dev/host: a.example, {labels}}}")]);
+    assert_eq!(field(&site(""), "Ingress/a", "/metadata/annotations"), Value::Null);
+    for name in ["nginx.ingress.kubernetes.io/ssl-redirect", "shoal.dev/allow-http-writes"] {
+        let annotations = field(&site(&format!("{name}: false")), "Ingress/a", "/metadata/annotations");
+        assert_eq!(annotations, json!({ name: "false" }));
+        assert_eq!(site(&format!("{name}: never")).errors.len(), 1);
+    }
+}
+
+#[test]
 fn services_have_aliases_and_a_cluster_ip_if_they_expose_ports() {
     let result =
         convert(&["container_name: My_DB, networks: {default: {aliases: [x.y]}}", "links: ['a:sql'], expose: [80]"]);

@@ -146,6 +146,24 @@ fn served(source: &ClusterObjects, path: &str) -> String {
 }
 
 #[test]
+fn routes_of_a_tls_host_keep_their_http_clients() {
+    let key = object_key(INGRESSES, "shop", "site");
+    for (entry_points, expected) in [
+        ("web,websecure", "shoal.dev/allow-http-writes"),
+        ("web", "nginx.ingress.kubernetes.io/ssl-redirect"),
+        ("websecure", "nginx.ingress.kubernetes.io/force-ssl-redirect"),
+    ] {
+        let mut source = cluster();
+        let site = source.get_mut(&key).unwrap();
+        site["metadata"]["annotations"] = json!({ "traefik.ingress.kubernetes.io/router.entrypoints": entry_points });
+        site["spec"]["tls"] = json!([{ "secretName": "tls" }]);
+        let (objects, _) = import(&source, &ImportOptions::default());
+        let names = objects[&key]["metadata"]["annotations"].as_object().unwrap().keys();
+        assert_eq!(names.filter(|name| !name.starts_with("traefik")).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[test]
 fn middlewares_apply_in_order_or_close_the_route() {
     for (middlewares, path, expected) in [
         ("auth", "/admin.php", "auth"),
