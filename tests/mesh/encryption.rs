@@ -1,10 +1,10 @@
 //! Encrypted pod traffic with real packets. The nodes use the kernel's WireGuard if it has one, or else `wireguard-go`.
 
-mod capture;
+pub(super) mod capture;
 mod faults;
 mod member;
 mod nat;
-mod traffic;
+pub(super) mod traffic;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
