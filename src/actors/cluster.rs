@@ -24,6 +24,7 @@ pub mod cluster_config;
 pub mod commands;
 pub mod counts;
 pub mod encryption_support;
+mod exemptions;
 pub mod feed;
 pub mod front_proxy;
 pub mod host_addresses;

@@ -144,6 +144,7 @@ fn print(report: &StatusReport, apps: &ApplicationHealth, nodes: &[&NodeSummary]
     let notes = report.network.iter().filter(|warning| !report.verdict.reasons.contains(warning));
     notes.for_each(|warning| println!("Network   {warning}"));
     report.audit.iter().for_each(|notice| println!("Audit     {notice}"));
+    report.exemptions.iter().for_each(|exemption| println!("Exempt    {exemption}"));
     task_lines(&report.tasks).iter().for_each(|line| println!("{line}"));
     if !report.quorum.me.is_empty() {
         actors::print(&report.quorum, all_controllers, SystemClock.now());

@@ -39,9 +39,7 @@ pub async fn read_if_allowed(
             Err(error) => return Err(session.explain(error)),
         };
         for item in items(&list, "items") {
-            let key = kind.key(&text(item, "/metadata/namespace"), &text(item, "/metadata/name"));
-            let revision = text(item, "/metadata/resourceVersion").parse().unwrap_or_default();
-            snapshot.put(Arc::new(Object::read(key, Revision(revision), item.to_string().into())));
+            snapshot.put(object(kind.id, item));
         }
     }
     let needs_volume_snapshots =
@@ -50,6 +48,27 @@ pub async fn read_if_allowed(
         return Ok(Err(refusal));
     }
     Ok(Ok(snapshot))
+}
+
+/// Adds the objects of resources with the version `v1`. A resource that the server lacks has none.
+pub async fn add_if_served(
+    session: &Session,
+    snapshot: &mut Snapshot,
+    resources: &[ResourceId],
+) -> Result<(), Failure> {
+    for &resource in resources {
+        let prefix = if resource.group.is_empty() { "/api" } else { "/apis/" };
+        let list = session.find(&format!("{prefix}{}/v1/{}", resource.group, resource.plural)).await?;
+        items(&list.unwrap_or_default(), "items").iter().for_each(|item| snapshot.put(object(resource, item)));
+    }
+    Ok(())
+}
+
+/// An object of a response, as a snapshot holds it.
+pub fn object(resource: ResourceId, body: &Value) -> Arc<Object> {
+    let key = ObjectKey::new(resource, &text(body, "/metadata/namespace"), &text(body, "/metadata/name"));
+    let revision = text(body, "/metadata/resourceVersion").parse().unwrap_or_default();
+    Arc::new(Object::read(key, Revision(revision), body.to_string().into()))
 }
 
 /// Adds the custom resources that decide the node of a claim with a data source. The errors are as for [`read_if_allowed`].
@@ -65,9 +84,7 @@ async fn read_volume_snapshots(session: &Session, snapshot: &mut Snapshot) -> Re
             Err(error) => return Err(session.explain(error)),
         };
         for item in items(&list, "items") {
-            let key = ObjectKey::new(resource, &text(item, "/metadata/namespace"), &text(item, "/metadata/name"));
-            let revision = text(item, "/metadata/resourceVersion").parse().unwrap_or_default();
-            snapshot.put(Arc::new(Object::read(key, Revision(revision), item.to_string().into())));
+            snapshot.put(object(resource, item));
         }
     }
     Ok(Ok(()))

@@ -1,19 +1,14 @@
 //! Lists the certificates that the ACME client would order with changed settings, by running its planner.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use serde_json::Value;
-
-use crate::client::resources::{items, text};
+use crate::client::snapshot::{add_if_served, object};
 use crate::client::{Session, escape};
 use crate::failure::Failure;
 use crate::settings::{Settings, TableSchema, check_value};
 use shoal_actors::settings::SettingsSchema as _;
 use shoal_actors::tls_uses;
-use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{ObjectKey, ResourceId, Revision};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::settings::SettingValues;
 use shoal_plan::cluster::status::printable;
@@ -35,11 +30,8 @@ pub async fn list(session: &Session, values: &SettingValues) -> Result<(), Failu
     }
     let mut snapshot = Snapshot::default();
     snapshot.set_input(settings.live_values());
-    for &resource in [id::INGRESSES, id::INGRESS_CLASSES, id::NAMESPACES].iter().chain(gateway::RESOURCES) {
-        let prefix = if resource.group.is_empty() { "/api" } else { "/apis/" };
-        let list = session.find(&format!("{prefix}{}/v1/{}", resource.group, resource.plural)).await?;
-        items(&list.unwrap_or_default(), "items").iter().for_each(|item| snapshot.put(object(resource, item)));
-    }
+    add_if_served(session, &mut snapshot, &[id::INGRESSES, id::INGRESS_CLASSES, id::NAMESPACES]).await?;
+    add_if_served(session, &mut snapshot, gateway::RESOURCES).await?;
     let named = tls_uses(&snapshot).into_iter().map(|(_, secret, _)| secret);
     for key in named.chain(settings.ingress.default_certificate.clone()).collect::<BTreeSet<_>>() {
         let path = format!("/api/v1/namespaces/{}/secrets/{}", key.namespace, escape(&key.name));
@@ -59,9 +51,4 @@ pub async fn list(session: &Session, values: &SettingValues) -> Result<(), Failu
         }
     }
     Ok(())
-}
-
-fn object(resource: ResourceId, body: &Value) -> Arc<Object> {
-    let key = ObjectKey::new(resource, &text(body, "/metadata/namespace"), &text(body, "/metadata/name"));
-    Arc::new(Object::read(key, Revision(1), body.to_string().into()))
 }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::binary::LocalBinary;
-use super::display;
 use super::folder::{FolderLocation, ReleaseFolder};
+use super::{defaults, display};
 use crate::arguments::cluster::UpgradeFlags;
 use crate::arguments::duration::whole_seconds;
 use crate::client::{self, JSON, Session};
@@ -23,6 +23,7 @@ use shoal_api::handlers::cluster_admin::upgrade::{DRY_RUN_SUFFIX, PATH, UpgradeD
 use shoal_api::handlers::image_upload::CHUNK_BYTES;
 use shoal_procedure::upgrade::node::UpgradeStatus;
 use shoal_procedure::upgrade::operation::{HealthGate, OfferedBinary, UpgradeOperation, UpgradePhase};
+use shoal_store::level;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,6 +58,9 @@ pub fn run(flags: &UpgradeFlags) -> Result<ExitCode, Failure> {
                 print!("{}", display::status(&status));
             }
             return Ok(ExitCode::SUCCESS);
+        }
+        if flags.dry_run && !flags.rollback && fetch_status(&session).await?.feature_level < level::CLOSED_DEFAULTS {
+            Box::pin(defaults::print_effects(&session)).await?;
         }
         let binaries: Vec<LocalBinary> = match &folder {
             Some(location) => Box::pin(fetch_binaries(&session, location, flags))

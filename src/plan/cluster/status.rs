@@ -100,6 +100,9 @@ pub struct StatusReport {
     /// One line for each audit sink of the responding node that has dropped events.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub audit: Vec<String>,
+    /// What is exempt from the restrictions that a cluster has by default. It does not affect the verdict.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exemptions: Vec<String>,
     /// The nodes that are the only link between two replicas.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub only_links: Vec<super::quorum::links::OnlyLink>,
