@@ -202,12 +202,12 @@ const IMPURE_NAMES: &[&str] = &[
     "SystemTime",
     "Instant::now",
     "rand::rng",
-    "OsRng",
+    "SysRng",
 ];
 /// Names that only the named file may contain.
 const OWNED_NAMES: &[(&str, &str)] = &[
     ("SystemTime::now", "src/world/clock.rs"),
-    ("from_os_rng", "src/world/entropy.rs"),
+    ("make_rng", "src/world/entropy.rs"),
     ("mutant(\"", "src/fault/lib.rs"),
 ];
 /// The clock and the tasks of the client, which cannot depend on `world`.

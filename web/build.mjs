@@ -1,5 +1,5 @@
 // Bundles the dashboard into a directory (default: dist): index.html, assets/ with content hashes in the file names,
-// and gzip/ with the compressed copies that build.rs embeds. It must run on Node 18 without development dependencies.
+// and gzip/ with the compressed copies that build.rs embeds. It must run without development dependencies.
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";

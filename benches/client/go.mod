@@ -1,6 +1,6 @@
 module client
 
-go 1.26.8
+go 1.27.0
 
 require (
 	golang.org/x/sys v0.47.0

@@ -18,7 +18,7 @@ def build(module: str, package: str, output: Path) -> None:
     try:
         subprocess.run(command, cwd=BENCHES / module, env=os.environ | {"CGO_ENABLED": "0"}, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
-        raise BuildError(f"failed to build benches/{module}, which needs Go 1.21 or newer and its module proxy: {error}") from error
+        raise BuildError(f"failed to build benches/{module}, which needs Go 1.27 or newer and its module proxy: {error}") from error
 
 
 def required_version(module: str, dependency: str) -> str:

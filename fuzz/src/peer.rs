@@ -1,5 +1,7 @@
 //! A client that sends raw bytes to a listener of the harness and returns the reply. Failures give a short or empty reply.
 
+#![expect(deprecated, reason = "ring has no post-quantum key exchange")]
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;

@@ -214,7 +214,7 @@ async fn resolve_config(
 fn is_exempt_from_proxy(server: &http::Uri, no_proxy: &str) -> bool {
     is_loopback(&server.to_string())
         || no_proxy.split(',').any(|entry| entry.trim() == "*")
-        || Matcher::builder().all("http://proxy.invalid").no(no_proxy).build().intercept(server).is_none()
+        || Matcher::builder().all("http://proxy.invalid").no(no_proxy).build_lossy().intercept(server).is_none()
 }
 
 /// Whether a write was rejected because a new cluster serves its API just before it creates these namespaces.

@@ -28,6 +28,7 @@ enum Arguments {
 /// Runs the command line of this process.
 pub fn run(commit: Option<&'static str>) -> ExitCode {
     commit.into_iter().for_each(shoal_model::version::set_commit);
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     #[cfg(unix)]
     crate::reader::end_quietly_without();

@@ -2,7 +2,7 @@
 //!
 //! As in Kubernetes, each generation is checked once. A later change of a `CustomResourceDefinition` starts no new check.
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::json::{number, text};
@@ -35,7 +35,7 @@ impl Controller for AdmissionPolicyStatus {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         let policy = object.value()?;

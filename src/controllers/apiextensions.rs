@@ -5,7 +5,7 @@ mod names;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use self::names::{AcceptedNames, NAME_FIELDS, NameType, Summary, group_of, names_in};
@@ -64,7 +64,7 @@ impl Controller for Definitions {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(definition) = snapshot.get(key) else { return Ok(Plan::default()) };
         if let Some(plan) = wait_for_dependents(definition, snapshot, now) {

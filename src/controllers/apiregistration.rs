@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::catalog::Catalog;
@@ -58,7 +58,7 @@ impl Controller for LocalApiServices {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let wanted = local_service(key, &snapshot.catalog().current());
         let Some(object) = snapshot.get(key) else {

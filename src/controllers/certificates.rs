@@ -7,7 +7,7 @@ mod tests;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
@@ -50,7 +50,7 @@ impl Controller for TrustBundlePublisher {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(authorities) = snapshot.get(key).filter(|_| snapshot.input::<NewResourcesServed>().is_some()) else {
             return Ok(Plan::default());
@@ -104,7 +104,7 @@ impl Controller for PodCertificateCleaner {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
         // An unreadable object may belong to a CustomResourceDefinition that had this name.

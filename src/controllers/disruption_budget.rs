@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec, PodDisruptionBudgetStatus};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use rand::RngCore;
+use rand::Rng;
 
 use crate::workload;
 use shoal_kube::json::number;
@@ -65,7 +65,7 @@ impl Controller for DisruptionBudgets {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
         let Some(budget) = snapshot.get(key) else { return Ok(plan) };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use super::kept::{KeptObjects, encode_table, may_be_mended};
@@ -179,7 +179,7 @@ impl Controller for FlowSchemas {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key).filter(|object| !object.is_terminating()) else {
             return Ok(Plan::default());

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::Value;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -45,7 +45,7 @@ impl Controller for KeptObjects {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(wanted) = self.wanted.get(key) else { return Ok(Plan::default()) };
         let wanted: Value = json_text::read(wanted.as_bytes())

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use crate::scheduler;
@@ -53,7 +53,7 @@ pub fn sources() -> BTreeSet<ResourceId> {
 
 impl Preview {
     /// Stores `objects`, and lets the controllers act. Those without a uid are completed as new ones.
-    pub fn of(snapshot: &Snapshot, objects: Vec<(ObjectKey, Value)>, now: Timestamp, rng: &mut dyn RngCore) -> Self {
+    pub fn of(snapshot: &Snapshot, objects: Vec<(ObjectKey, Value)>, now: Timestamp, rng: &mut dyn Rng) -> Self {
         Self::within(usize::MAX, &|| false, snapshot, objects, now, rng)
     }
 
@@ -65,7 +65,7 @@ impl Preview {
         snapshot: &Snapshot,
         objects: Vec<(ObjectKey, Value)>,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Self {
         let snapshot = snapshot.clone();
         let mut preview = Self { snapshot, deleted: BTreeMap::new(), settled: false, changed: Vec::new(), now, budget };
@@ -92,7 +92,7 @@ impl Preview {
         controller: &dyn Controller,
         changed: &[Arc<Object>],
         is_cancelled: &dyn Fn() -> bool,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) {
         let followed: Vec<&Object> =
             changed.iter().map(|one| &**one).filter(|one| controller.follows().covers(one)).collect();
@@ -123,7 +123,7 @@ impl Preview {
         self.budget == 0
     }
 
-    fn execute(&mut self, by: &'static str, command: Command, rng: &mut dyn RngCore) {
+    fn execute(&mut self, by: &'static str, command: Command, rng: &mut dyn Rng) {
         match command {
             _ if self.budget == 0 => {}
             Command::Create { resource, namespace, body } => {
@@ -149,7 +149,7 @@ impl Preview {
         }
     }
 
-    fn create(&mut self, key: ObjectKey, body: &Value, mut rng: &mut dyn RngCore) {
+    fn create(&mut self, key: ObjectKey, body: &Value, mut rng: &mut dyn Rng) {
         let catalog = self.snapshot.catalog().current();
         let Some(kind) = catalog.of_key(&key).filter(|_| self.snapshot.get(&key).is_none()) else { return };
         let (uid, now) = (Uid::random(&mut rng).to_string(), self.now.rfc3339());

@@ -27,7 +27,7 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
-use rand::RngCore;
+use rand::Rng;
 
 pub use self::demand::NAME;
 use self::index::SchedulerIndex;
@@ -100,7 +100,7 @@ impl Controller for Scheduler {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         self.reconcile_batch(std::slice::from_ref(key), snapshot, now, rng).pop().unwrap_or(Ok(Plan::default()))
     }
@@ -140,7 +140,7 @@ impl Controller for Scheduler {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         round::plan(keys, snapshot, now, rng).unwrap_or_else(|error| vec![Err(error); keys.len()])
     }

@@ -18,7 +18,7 @@ mod volume;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -80,7 +80,9 @@ impl Controller for PersistentVolumes {
                 // The name may have kept a pod from getting the claim `POD-VOLUME` of an ephemeral volume.
                 let ObjectKey { namespace, name, .. } = &object.key;
                 let pods = name.match_indices('-').filter_map(|(end, _)| name.get(..end));
-                keys.extend(pods.map(|pod| ObjectKey::new(id::PODS, namespace, pod)).filter(|pod| snapshot.get(pod).is_some()));
+                keys.extend(
+                    pods.map(|pod| ObjectKey::new(id::PODS, namespace, pod)).filter(|pod| snapshot.get(pod).is_some()),
+                );
             }
         } else if object.key.is(VOLUMES) {
             keys.extend(VolumeFacts::of(object).ok().and_then(|volume| Some(volume.claim.clone()?.0)));
@@ -113,7 +115,8 @@ impl Controller for PersistentVolumes {
             let claim = volume.claim.as_ref().map(|(claim, _)| claim);
             if volume.home.as_ref().is_some_and(|node| keys.contains(&ObjectKey::new(id::NODES, "", node))) {
                 touched.extend([&volume.object.key].into_iter().chain(claim).cloned());
-            } else if claim.is_some_and(|claim| keys.contains(claim)) || (has_nodes && nfs::awaits_node(volume.object)) {
+            } else if claim.is_some_and(|claim| keys.contains(claim)) || (has_nodes && nfs::awaits_node(volume.object))
+            {
                 touched.push(volume.object.key.clone());
             }
         }
@@ -128,7 +131,7 @@ impl Controller for PersistentVolumes {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         Ok(Plan::of(match snapshot.get(key) {
             Some(object) if key.is(CLAIMS) => claim::step(&ClaimRef::of(object)?, snapshot, now)?,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::json::at;
@@ -133,7 +133,7 @@ pub fn from_template(workload: &Object, template: &Value, api_version: &str, kin
 
 /// Creates the pod `<workload><infix><random>`. It is named here, not by the API, so that its event can name it. A name that
 /// is taken creates nothing; the next plan makes up for it.
-pub fn create_pod(workload: &Object, mut body: Value, infix: &str, rng: &mut dyn RngCore) -> [Command; 2] {
+pub fn create_pod(workload: &Object, mut body: Value, infix: &str, rng: &mut dyn Rng) -> [Command; 2] {
     let stem: String = workload.key.name.chars().take(PREFIX_BYTES - infix.len()).collect();
     let prefix = format!("{}{infix}", stem.trim_end_matches('.'));
     let name = format!("{prefix}{}", name_suffix(rng));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rand::RngCore as _;
+use rand::Rng as _;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

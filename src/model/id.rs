@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 use serde::{Deserialize, Serialize};
 
 /// A node of the cluster, by its name (a DNS subdomain, at most 253 bytes).
@@ -24,7 +24,7 @@ pub struct Uid([u8; 16]);
 
 impl Uid {
     /// Draws a fresh version 4 UUID (RFC 9562).
-    pub fn random(rng: &mut dyn RngCore) -> Self {
+    pub fn random(rng: &mut dyn Rng) -> Self {
         let mut bytes = [0u8; 16];
         rng.fill_bytes(&mut bytes);
         bytes[6] = (bytes[6] & 0x0f) | 0x40;
@@ -67,7 +67,7 @@ impl fmt::Display for Revision {
 }
 
 /// Draws the five-letter suffix that `generateName` appends; the alphabet has no vowels and no look-alikes.
-pub fn name_suffix(rng: &mut dyn RngCore) -> String {
+pub fn name_suffix(rng: &mut dyn Rng) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     (0..5)
         .filter_map(|_| ALPHABET.get(rng.next_u32() as usize % ALPHABET.len()))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 
 use super::{Command, Follows, Snapshot};
 use shoal_kube::object::{DecodeError, Object};
@@ -44,7 +44,7 @@ pub trait Controller: Send + Sync + 'static {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError>;
 
     /// What to write about a command of `key` that the API refused with `message`. Carried out once, not retried;
@@ -90,7 +90,7 @@ pub trait Controller: Send + Sync + 'static {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         keys.iter().map(|key| self.reconcile(key, snapshot, now, rng)).collect()
     }

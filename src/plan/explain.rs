@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::Value;
 
 use crate::Snapshot;
@@ -22,7 +22,7 @@ pub trait Planner: Send + Sync {
     fn forecast_sources(&self) -> Vec<ResourceId>;
 
     /// Predicts the effect of the changes on pods.
-    fn forecast(&self, request: ForecastRequest<'_>, rng: &mut dyn RngCore) -> PodForecast;
+    fn forecast(&self, request: ForecastRequest<'_>, rng: &mut dyn Rng) -> PodForecast;
 }
 
 /// The input of [`Planner::forecast`].

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::RngCore;
+use rand::Rng;
 
 use crate::storage::VolumeFacts;
 use crate::{Command, Controller, Snapshot};
@@ -30,12 +30,7 @@ pub fn needs_old_version(old: &Object, new: &Object) -> bool {
 /// Describes the first write of each plan that `controller` would make if it restarted now.
 ///
 /// Events do not count, because they repeat while their cause lasts. Nor do plans that [can wait](Controller::can_wait).
-pub fn full_pass(
-    controller: &dyn Controller,
-    snapshot: &Snapshot,
-    now: Timestamp,
-    rng: &mut dyn RngCore,
-) -> Vec<String> {
+pub fn full_pass(controller: &dyn Controller, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn Rng) -> Vec<String> {
     let follows = controller.follows();
     let objects: Vec<&Object> =
         snapshot.all().map(|object| &**object).filter(|object| follows.covers(object)).collect();

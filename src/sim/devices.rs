@@ -10,7 +10,7 @@ mod users;
 
 use std::time::Duration;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::audit::DeviceAudit;
 use crate::controllers::faults::PlantedFault;

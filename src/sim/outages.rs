@@ -18,7 +18,7 @@ mod statuses;
 
 use std::time::Duration;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::driver::{AVAILABLE, OutageDriver};
 use self::restore::on_node;

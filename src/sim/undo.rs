@@ -12,7 +12,7 @@ mod scale;
 
 use std::collections::BTreeMap;
 
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ mod machine;
 
 use std::time::Duration;
 
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use crate::run::{Breach, TAIL};

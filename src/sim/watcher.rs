@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 
 use super::history::{Event, Followed};

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hashbrown::HashTable;
-use rand::RngCore;
+use rand::Rng as _;
 use serde::{Deserialize, Serialize};
 
 use super::mvcc::Refusal;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::raft::ClientWriteResult;
-use rand::RngCore as _;
+use rand::Rng as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{EntryPayload, LeaderId, Membership, Vote};
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use super::encryption::{Keyring, entries};
 use super::lineage::Lineage;

@@ -27,6 +27,7 @@ static WITH_SHA512: [Algorithm; 3] = [
 
 /// The additions come last, because they are slower.
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let mut provider = rustls::crypto::ring::default_provider();
     let WebPkiSupportedAlgorithms { all, mapping } = provider.signature_verification_algorithms;
     let mut mapping = mapping.to_vec();

@@ -1,7 +1,7 @@
 //! Randomness.
 
 use parking_lot::Mutex;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng as _, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
 /// The generator that planners and stampers are handed.
@@ -26,7 +26,7 @@ pub struct SystemEntropy(Mutex<Rng>);
 impl SystemEntropy {
     /// Seeds from the operating system.
     pub fn new() -> Self {
-        Self(Mutex::new(Rng::from_os_rng()))
+        Self(Mutex::new(rand::make_rng()))
     }
 }
 

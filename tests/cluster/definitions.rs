@@ -95,6 +95,7 @@ pub struct GardenStatus {
 
 #[test]
 fn a_type_that_the_kube_crate_derives_is_defined_and_served() {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let node = Node::start("hollow");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

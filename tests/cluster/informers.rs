@@ -59,6 +59,7 @@ impl Seen {
 
 #[test]
 fn informers_stay_in_step_through_changes_and_a_death() {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut node = Node::start_with("embedded", "[store]\nhistory = \"2s\"\n");
     let runtime =

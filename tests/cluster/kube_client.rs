@@ -8,15 +8,16 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, AttachParams, DeleteParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{Resource as _, ResourceExt as _};
 use kube_runtime::controller::{Action, Controller};
 use kube_runtime::watcher;
-use kube::{Resource as _, ResourceExt as _};
 use tokio::io::AsyncReadExt;
 
 use super::node::{Node, web};
 
 #[test]
 fn the_kube_crate_applies_watches_execs_and_deletes() {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let node = Node::start("embedded");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -31,6 +32,7 @@ fn the_kube_crate_applies_watches_execs_and_deletes() {
 
 #[test]
 fn a_controller_of_the_kube_crate_keeps_what_it_owns_by_server_side_apply() {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let node = Node::start("hollow");
     let runtime =

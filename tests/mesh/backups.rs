@@ -147,6 +147,7 @@ fn secrets_are_plain_on_no_disk_and_an_encrypted_backup_brings_them_into_an_empt
     let [identity, passphrase, scheduled, for_key, for_phrase] =
         ["identity", "passphrase", "scheduled", "key.backup", "phrase.backup"]
             .map(|name| segment.dir().join(name).display().to_string());
+    #[expect(deprecated, reason = "X25519 keys are what `age-keygen` writes")]
     let key = age::x25519::Identity::generate();
     fs::write(&identity, age::secrecy::ExposeSecret::expose_secret(&key.to_string())).expect("a file");
     fs::write(&passphrase, "a long passphrase\n").expect("a file");

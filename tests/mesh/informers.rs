@@ -12,6 +12,7 @@ use crate::cluster::informers::{changes, stay_in_step, wait};
 
 #[test]
 fn informers_stay_in_step_while_leaders_change() {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let segment = Segment::new();
     let a = Machine::found(&segment, "a", "hollow");

@@ -177,6 +177,7 @@ fn workers_that_may_vote_at_last_do_so_and_another_follows_through_a_recovery() 
 fn serves_http3(machine: &Machine, from: &Machine) -> bool {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(from.data.join("pki/ca.crt")).expect("the authority")).expect("a root");
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
     let tls = tls.with_safe_default_protocol_versions().expect("TLS");
     let mut tls = tls.with_root_certificates(roots).with_no_client_auth();

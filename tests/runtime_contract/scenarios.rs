@@ -451,6 +451,7 @@ async fn terminals_are_terminals(bed: &Bed) {
 
 async fn registries_are_pulled_from(bed: &Bed) {
     // Both providers of cryptography may be linked; the first call decides.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let registry = Registry::start(&bed.path("registry"));
     registry.push(&bed.path("busybox.tar"), "team/app:1");

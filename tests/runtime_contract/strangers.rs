@@ -59,6 +59,7 @@ fn named(layers: &[&Vec<u8>]) -> Vec<String> {
 /// Layers are what they are, not what a configuration calls them.
 pub async fn get_no_layer_that_they_only_name(bed: &Bed) {
     // Both providers of cryptography may be linked; the first call decides.
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let door = Door { bed, registry: Registry::start(&bed.path("strangers")) };
     let (base, victim, mallory) = (image::layer(), image::file("who", "victim"), image::file("who", "mallory"));

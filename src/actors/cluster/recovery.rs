@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;

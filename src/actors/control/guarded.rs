@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use tokio::time::Instant;
 
 use super::guard::ControllerGuard;
@@ -55,7 +55,7 @@ impl Guarded<'_> {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let skipped: Vec<bool> = keys.iter().map(|key| self.guard.skips(self.work_on(Some(key), snapshot))).collect();
         let kept: Vec<ObjectKey> =
@@ -88,7 +88,7 @@ impl Guarded<'_> {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let started = Instant::now();
         let plans = self.controller.reconcile_batch(keys, snapshot, now, rng);

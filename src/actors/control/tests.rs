@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use ractor::Actor;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use super::*;
@@ -48,7 +48,7 @@ impl Controller for OnePodEach {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _: Timestamp,
-        _: &mut dyn RngCore,
+        _: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         object.view::<k8s_openapi::api::core::v1::ConfigMap>()?;
@@ -272,7 +272,7 @@ impl Controller for Choosy {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let is_bad = |object: &&Arc<Object>| object.mentions("bad");
         if let Some(object) = snapshot.list(id::CONFIG_MAPS, None).find(is_bad) {

@@ -21,13 +21,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use super::remembered::Remembered;
 use super::restart::Restarts;
 use super::{Core, Node, NodeParts, joining, rejoin, remembered};
-use crate::control::guard::ControllerGuard;
 use crate::agent::ImagePuller;
 use crate::agent::parts::NodeSettings as AgentSettings;
+use crate::control::guard::ControllerGuard;
 use crate::network::encryption::{guard_at_start, has_other_nodes};
 use crate::network::policies::GuardedNetwork;
 use crate::passthrough::PassThrough;
@@ -35,6 +34,7 @@ use crate::service::Service as Task;
 use crate::settings::NodeSettings;
 use crate::supervisor::Child;
 use cluster_settings::StartSettings;
+use futures::future::BoxFuture;
 use membership::NodeMembership;
 use platform::Platform;
 use renumber::Renumbering;
@@ -42,6 +42,7 @@ use shoal_api::server::listen;
 use shoal_api::server::service::RequestLimits;
 use shoal_kube::schema;
 use shoal_mesh::{identity, quic};
+pub use shoal_model::well_known::ADMIN_KUBECONFIG;
 use shoal_model::{CollectTree as _, Revision};
 use shoal_plan::cluster::liveness::decide_after;
 use shoal_registry::admission::ServiceAddresses;
@@ -52,9 +53,8 @@ use shoal_runtime::{self as runtime};
 use shoal_store::recovery::Rebuild;
 use shoal_store::side::Retention;
 use shoal_store::{Role, Store, StoreOptions, WORKER, recovery};
-use shoal_world::task::spawn_blocking;
 use shoal_world::World;
-pub use shoal_model::well_known::ADMIN_KUBECONFIG;
+use shoal_world::task::spawn_blocking;
 
 /// Why a node did not start. Nothing that ran before was touched.
 #[derive(Debug, thiserror::Error)]
@@ -80,8 +80,10 @@ pub enum Error {
         is: String,
     },
     /// A place without keys.
-    #[error("this node is a member of a cluster, but its keys are not in {directory}: restore them, or run \
-         `shoal down --reset`, which keeps the local volumes and sets the store aside, and join again")]
+    #[error(
+        "this node is a member of a cluster, but its keys are not in {directory}: restore them, or run \
+         `shoal down --reset`, which keeps the local volumes and sets the store aside, and join again"
+    )]
     NoKeys {
         /// Where they should be.
         directory: String,
@@ -109,8 +111,10 @@ pub enum Error {
         source: shoal_store::Error,
     },
     /// The store of a node that nobody can give another one is gone.
-    #[error("{what}{others}. To continue from a backup, remove {member}, start this node, and run `shoal restore FILE`. \
-         Writes after the backup are lost, and other nodes must join again; local volumes stay")]
+    #[error(
+        "{what}{others}. To continue from a backup, remove {member}, start this node, and run `shoal restore FILE`. \
+         Writes after the backup are lost, and other nodes must join again; local volumes stay"
+    )]
     NoStore {
         /// What was found.
         what: String,

@@ -66,6 +66,7 @@ struct TestServer {
 impl TestServer {
     /// Serves [`respond`]. With `clients`, it requires a client certificate of that CA.
     async fn start((certificate, key): &Pem, clients: Option<&TestCa>) -> Self {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let der = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
         let verifier = clients.map_or_else(WebPkiClientVerifier::no_client_auth, |ca| {
@@ -261,6 +262,7 @@ async fn client_accepts_a_missing_close_notify_only_without_content_length() {
     let fixture = Fixture::new().await;
     let (certificate, key) = fixture.ca.issue("127.0.0.1");
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -3,7 +3,7 @@
 //! A plan is a series of episodes. Each starts and ends with a healthy cluster of all machines. A machine that a fault
 //! hits is *lost* until [`OperatorStep::Reconnect`].
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use shoal_world::entropy::{Entropy as _, Rng, SeededEntropy};
 
 /// The kinds of episodes. The first `FAULT_KINDS` make a machine unreachable.

@@ -169,7 +169,7 @@ fn examples_in_the_help_parse() {
 fn man_pages_are_written_for_every_visible_command() {
     let directory = tempfile::tempdir().unwrap();
     let pages = directory.path().join("man1");
-    write_man_pages(&ManFlags { directory: pages.clone() }).unwrap();
+    let _ = write_man_pages(&ManFlags { directory: pages.clone() }).unwrap();
     for (path, command) in all_commands() {
         assert_eq!(pages.join(format!("{}.1", path.replace(' ', "-"))).exists(), !command.is_hide_set(), "{path}");
     }

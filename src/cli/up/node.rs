@@ -43,7 +43,7 @@ pub async fn start(settings: NodeSettings, restarts: Restarts) -> Result<Running
     let node = match boot::start(&settings, &restarts).await {
         Err(boot::Error::SettingsChanged) => {
             tracing::info!("starting again with the cluster's settings");
-            super::again::run(&settings, &Restart::Rejoin)?;
+            let _ = super::again::run(&settings, &Restart::Rejoin)?;
             return Err(boot::Error::SettingsChanged.into());
         }
         started => started?,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{Node, PodSpec, Toleration};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use super::history::{Revisions, TemplateRevision};
@@ -54,7 +54,7 @@ impl Controller for DaemonSets {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(set) = snapshot.get(key).filter(|set| !start_order::holds(set)) else { return Ok(Plan::default()) };
         let view = set.view::<DaemonSet>()?;
@@ -179,7 +179,7 @@ impl Daemons<'_> {
         }
     }
 
-    fn create(&self, node: &str, rng: &mut dyn RngCore) -> Result<[Command; 2], DecodeError> {
+    fn create(&self, node: &str, rng: &mut dyn Rng) -> Result<[Command; 2], DecodeError> {
         let mut body = self.newest.pod_body(self.set);
         if let Some(generation) = select::annotation(self.set, GENERATION) {
             write::set_at(&mut body, &["metadata", "labels", GENERATION_LABEL], generation);

@@ -16,7 +16,7 @@ mod template;
 mod tests;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use rand::RngCore;
+use rand::Rng;
 
 use self::read::Rollout;
 use shoal_kube::object::{DecodeError, Object};
@@ -56,7 +56,7 @@ impl Controller for Deployments {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key).filter(|object| !super::start_order::holds(object)) else {
             return Ok(Plan::default());

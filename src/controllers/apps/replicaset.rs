@@ -14,7 +14,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 
 use self::replica::SetPod;
 use self::set::Set;
@@ -69,7 +69,7 @@ impl Controller for Replicas {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         reconcile(key, snapshot, now, rng)
     }
@@ -86,7 +86,7 @@ impl Controller for Replicas {
     }
 }
 
-fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn RngCore) -> Result<Plan, DecodeError> {
+fn reconcile(key: &ObjectKey, snapshot: &Snapshot, now: Timestamp, rng: &mut dyn Rng) -> Result<Plan, DecodeError> {
     let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
     let set = Set::read(object)?;
     let claim = owner::claim(object, &set.selector, id::PODS, snapshot)?;
@@ -161,7 +161,7 @@ fn correct(
     held: usize,
     snapshot: &Snapshot,
     now: Timestamp,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Vec<Command>, DecodeError> {
     if pods.len() < set.replicas {
         return create(set, (set.replicas - pods.len()).saturating_sub(held).min(BURST_PODS), rng);
@@ -171,7 +171,7 @@ fn correct(
     Ok(victims.into_iter().flat_map(|victim| workload::delete_pod(&set.object, &victim.object)).collect())
 }
 
-fn create(set: &Set, missing: usize, rng: &mut dyn RngCore) -> Result<Vec<Command>, DecodeError> {
+fn create(set: &Set, missing: usize, rng: &mut dyn Rng) -> Result<Vec<Command>, DecodeError> {
     let body = workload::pod_body(&set.object, &workload::template(&set.object)?);
     let count = missing.min(workload::burst_size(&body));
     Ok((0..count).flat_map(|_| workload::create_pod(&set.object, body.clone(), "-", rng)).collect())

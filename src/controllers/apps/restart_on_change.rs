@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PodSpec;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::Typed;
@@ -55,7 +55,7 @@ impl Controller for RestartOnChange {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
         let Some(object) = snapshot.get(key).filter(|one| asks(one)) else { return Ok(plan) };

@@ -6,7 +6,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use crate::workload;
@@ -65,7 +65,7 @@ impl Controller for StartOrder {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let mut plan = Plan::default();
         let Some(object) = snapshot.get(key).filter(|object| holds(object)) else { return Ok(plan) };

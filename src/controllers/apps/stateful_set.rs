@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetStatus};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::Value;
 
 use self::claims::VolumeClaims;
@@ -62,7 +62,7 @@ impl Controller for StatefulSets {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(set) = snapshot.get(key).filter(|set| !start_order::holds(set)) else { return Ok(Plan::default()) };
         let view = set.view::<StatefulSet>()?;

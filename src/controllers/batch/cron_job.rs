@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
-use rand::RngCore;
+use rand::Rng;
 
 use super::job;
 use crate::workload;
@@ -47,7 +47,7 @@ impl Controller for CronJobs {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(cron) = snapshot.get(key).filter(|cron| !cron.is_terminating()) else { return Ok(Plan::default()) };
         let view = cron.view::<CronJob>()?;

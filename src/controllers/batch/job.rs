@@ -11,7 +11,7 @@ mod tally;
 use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
-use rand::RngCore;
+use rand::Rng;
 
 use self::tally::{PodTally, is_tracked, track};
 use crate::apps::start_order;
@@ -59,7 +59,7 @@ impl Controller for Jobs {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(job) = snapshot.get(key) else { return Ok(Plan::default()) };
         if key.is(id::PODS) {
@@ -112,7 +112,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn step(&mut self, rng: &mut dyn RngCore) -> Result<(), DecodeError> {
+    fn step(&mut self, rng: &mut dyn Rng) -> Result<(), DecodeError> {
         self.status.active = write::nonzero(self.active.len());
         self.status.ready =
             Some(write::counter(self.active.iter().filter(|one| readiness::is_ready(&one.pod)).count()));

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -44,7 +44,7 @@ impl Controller for DnsService {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let home = snapshot.get(&ObjectKey::new(id::NAMESPACES, "", NAMESPACE));
         if home.is_none_or(|home| home.is_terminating()) || snapshot.get(key).is_some() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
@@ -53,7 +53,7 @@ impl Controller for EndpointsOfServices {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let current = snapshot.get(&ObjectKey::new(id::ENDPOINTS, &key.namespace, &key.name));
         let Some(object) = snapshot.get(key).filter(|service| !service.is_terminating()) else {

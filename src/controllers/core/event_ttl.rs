@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Event;
-use rand::RngCore;
+use rand::Rng;
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -37,7 +37,7 @@ impl Controller for EventTtl {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key).filter(|event| !event.is_terminating()) else {
             return Ok(Plan::default());

@@ -10,7 +10,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::Value;
 
 use self::circle::Circles;
@@ -62,7 +62,7 @@ impl Controller for GarbageCollector {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let plans = self.reconcile_batch(std::slice::from_ref(key), snapshot, now, rng);
         plans.into_iter().next().unwrap_or_else(|| Ok(Plan::default()))
@@ -77,7 +77,7 @@ impl Controller for GarbageCollector {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let circles = Circles::around(keys.iter().filter_map(|key| snapshot.get(key)), snapshot);
         let plan = |key| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Node;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use crate::discovery::endpointslice::SERVICE_NAME;
@@ -184,7 +184,7 @@ impl Controller for KubernetesService {
         _key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         if snapshot.get(&ObjectKey::new(id::NAMESPACES, "", NAMESPACE)).is_none() {
             return Ok(Plan::default());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Service;
-use rand::RngCore;
+use rand::Rng;
 
 use self::offer::{Assignment, Offer, is_balanced};
 use self::proxy_ports::{GATEWAY_CLASSES, GATEWAYS};
@@ -79,7 +79,7 @@ impl Controller for LoadBalancers {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key).filter(|object| object.is_readable()) else { return Ok(Plan::default()) };
         let service: Arc<Service> = object.view()?;
@@ -104,7 +104,7 @@ impl Controller for LoadBalancers {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let mut snapshot = Cow::Borrowed(snapshot);
         let reconcile = |key: &ObjectKey| {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Namespace;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
@@ -56,7 +56,7 @@ impl Controller for Namespaces {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let commands = match snapshot.get(key) {
             None if SYSTEM.contains(&&*key.name) => vec![create(&key.name)],

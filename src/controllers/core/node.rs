@@ -5,7 +5,7 @@ mod eviction_rate;
 mod health;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use self::health::NodeHealth;
@@ -48,7 +48,7 @@ impl Controller for Nodes {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         let node = object.view::<Node>()?;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::json::{list, number, text};
@@ -72,7 +72,7 @@ impl Controller for PodFailurePolicy {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let (Some(policy), Some(pod)) = (snapshot.failure_policy(), snapshot.get(key)) else {
             return Ok(Plan::default());

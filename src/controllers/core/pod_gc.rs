@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use crate::disruption;
@@ -59,7 +59,7 @@ impl Controller for PodGc {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         if *key == all_ended() {
             return Ok(Plan { commands: trim(snapshot), again_after: None });

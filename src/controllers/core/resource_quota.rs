@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Map, Value, json};
 
 use shoal_kube::json::at;
@@ -56,7 +56,7 @@ impl Controller for ResourceQuotas {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let quotas = snapshot.list(id::RESOURCE_QUOTAS, Some(&key.name));
         let mut quotas = quotas.map(|object| Ok(Count::new(object, object.value()?))).collect::<Result<Vec<_>, _>>()?;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -138,7 +138,7 @@ impl Controller for ServiceAccounts {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         if snapshot.get(key).is_none_or(|namespace| namespace.is_terminating()) {
             return Ok(Plan::default());

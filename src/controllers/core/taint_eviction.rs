@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use rand::RngCore;
+use rand::Rng;
 
 use crate::disruption;
 use shoal_kube::object::{DecodeError, Object};
@@ -39,7 +39,7 @@ impl Controller for TaintEviction {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         let node = object.view::<Node>()?;

@@ -1,6 +1,6 @@
 //! An event for each object that cannot be decoded, and that nothing acts on for that reason.
 
-use rand::RngCore;
+use rand::Rng;
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_model::{ObjectKey, Timestamp};
@@ -28,7 +28,7 @@ impl Controller for UnreadableObjects {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let event = snapshot.get(key).and_then(|object| {
             let message = format!(

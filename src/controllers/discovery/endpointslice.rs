@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use self::wanted::{Family, Group};
@@ -72,7 +72,7 @@ impl Controller for EndpointSlices {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let existing: Vec<&Arc<Object>> = snapshot
             .list(id::ENDPOINT_SLICES, Some(&key.namespace))
@@ -216,7 +216,7 @@ impl Slice {
         self.endpoints.extend(more);
     }
 
-    fn write(mut self, service: &Object, labels: &BTreeMap<String, String>, rng: &mut dyn RngCore) -> Option<Command> {
+    fn write(mut self, service: &Object, labels: &BTreeMap<String, String>, rng: &mut dyn Rng) -> Option<Command> {
         if let Some(object) = &self.object {
             if self.endpoints.is_empty() && !self.placeholder {
                 return Some(write::delete(object));

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints, Service};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use super::endpointslice::{MANAGED_BY, SERVICE_NAME};
@@ -65,7 +65,7 @@ impl Controller for Mirroring {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let slices = snapshot.list(id::ENDPOINT_SLICES, Some(&key.namespace)).filter(|slice| !slice.is_terminating());
         let slices = slices.filter(|slice| is_ours(slice) && select::label(slice, SERVICE_NAME) == Some(&*key.name));
@@ -224,7 +224,7 @@ fn keep(
     mut wanted: Value,
     existing: Option<&Arc<Object>>,
     copies_metadata: bool,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Option<Command>, DecodeError> {
     if let Some(object) = existing {
         let mut body = object.value()?;

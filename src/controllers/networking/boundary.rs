@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -44,7 +44,7 @@ impl Controller for NetworkBoundary {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         if *key == defaults::key() && ClosedDefault::LinkLocal.is_due(snapshot) {
             Ok(Plan::of(adopt_link_local(snapshot)))

@@ -1,7 +1,7 @@
 //! Creates the IngressClasses of the built-in proxy, and records the hosts that namespaces shared before host ownership
 //! applied to them. The class `shoal` is the default class, unless another default exists.
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Map, Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
@@ -46,7 +46,7 @@ impl Controller for OwnIngressClass {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         if !is_pending(key, snapshot) {
             return Ok(Plan::default());

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1::Ingress;
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use crate::core::load_balancer::address_of;
@@ -59,7 +59,7 @@ impl Controller for IngressStatus {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         plan(key, snapshot, &proxy_addresses(snapshot)?)
     }
@@ -73,7 +73,7 @@ impl Controller for IngressStatus {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let addresses = proxy_addresses(snapshot);
         keys.iter().map(|key| plan(key, snapshot, addresses.as_ref().map_err(Clone::clone)?)).collect()

@@ -1,6 +1,6 @@
 //! Puts the closed defaults of the built-in proxy in force in an upgraded cluster, after exempting the routes in use.
 
-use rand::RngCore;
+use rand::Rng;
 
 use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id;
@@ -46,7 +46,7 @@ impl Controller for ProxyDefaults {
         _key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         // The executor stops at the first command that fails, so a label always follows all its exemptions.
         let mut commands = Vec::new();

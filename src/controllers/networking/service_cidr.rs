@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
@@ -63,7 +63,7 @@ impl Controller for ServiceRanges {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let object = snapshot.get(key).filter(|object| object.is_readable());
         let commands = if key.is(id::SERVICE_CIDRS) {

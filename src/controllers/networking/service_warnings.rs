@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::RngCore;
+use rand::Rng;
 
 use super::ingress_warnings;
 use shoal_kube::object::{DecodeError, Object};
@@ -55,7 +55,7 @@ impl Controller for ServiceWarnings {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         if key.is(id::INGRESSES) {
             return ingress_warnings::plan(key, snapshot, now);

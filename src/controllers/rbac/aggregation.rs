@@ -1,7 +1,7 @@
 //! Roles that are made of others: `admin`, `edit`, `view`, and those of users.
 
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -36,7 +36,7 @@ impl Controller for AggregatedRoles {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         let role = object.view::<ClusterRole>()?;

@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use shoal_kube::object::{DecodeError, Object};
@@ -60,7 +60,7 @@ impl Controller for DelegatedNamespaces {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let restriction = ClosedDefault::PodSecurity;
         let mut commands = Vec::new();

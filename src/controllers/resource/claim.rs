@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use super::index::DeviceIndex;
@@ -69,7 +69,7 @@ impl Controller for ResourceClaims {
         key: &ObjectKey,
         snapshot: &Snapshot,
         _now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         if key.is(id::RESOURCE_CLAIMS) {
@@ -103,12 +103,7 @@ impl Controller for ResourceClaims {
 }
 
 /// Creates the missing claims of a pod, and records those that exist in its status.
-fn generate(
-    object: &Object,
-    pod: &Pod,
-    snapshot: &Snapshot,
-    rng: &mut dyn RngCore,
-) -> Result<Vec<Command>, DecodeError> {
+fn generate(object: &Object, pod: &Pod, snapshot: &Snapshot, rng: &mut dyn Rng) -> Result<Vec<Command>, DecodeError> {
     let mut owned: BTreeMap<&str, &str> = BTreeMap::new();
     for claim in snapshot.owned_by(object.uid()).filter(|claim| claim.key.is(id::RESOURCE_CLAIMS)) {
         if claim.key.namespace == object.key.namespace
@@ -158,7 +153,7 @@ fn create(
     entry: &PodResourceClaim,
     snapshot: &Snapshot,
     budget: &BurstBudget,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Command, DecodeError> {
     let name = entry.resource_claim_template_name.as_deref().unwrap_or_default();
     let Some(template) = snapshot.get(&ObjectKey::new(id::RESOURCE_CLAIM_TEMPLATES, &pod.key.namespace, name)) else {

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
-use rand::RngCore;
+use rand::Rng;
 
 use super::evictions::{self, DISRUPTION_REASON};
 use super::index::DeviceIndex;
@@ -77,7 +77,7 @@ impl Controller for DeviceTaintEviction {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(object) = snapshot.get(key) else { return Ok(Plan::default()) };
         if key.is(id::DEVICE_TAINT_RULES) {

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use rand::{Rng as _, RngCore};
+use rand::{Rng, RngExt as _};
 
 use super::devices::fit::DeviceFit;
 use super::node::NodeState;
@@ -114,7 +114,7 @@ impl<'s> Evaluation<'s> {
     }
 
     /// The node with the highest score; among equals, the next from a random position.
-    pub fn best(&self, nodes: &Nodes<'_>, rng: &mut dyn RngCore) -> Option<usize> {
+    pub fn best(&self, nodes: &Nodes<'_>, rng: &mut dyn Rng) -> Option<usize> {
         let (feasible, totals) = self.totals(nodes);
         let highest = totals.iter().copied().max()?;
         let from = rng.random_range(0..totals.len());

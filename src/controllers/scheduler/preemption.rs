@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use rand::{Rng as _, RngCore};
+use rand::{Rng, RngExt as _};
 
 use super::evaluation::Evaluation;
 use super::node::{NodeState, PlacedPod};
@@ -44,7 +44,7 @@ pub(super) fn choose(
     evaluation: &mut Evaluation<'_>,
     nodes: &Nodes<'_>,
     budgets: &mut DisruptionAllowances,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Preemption, String> {
     if evaluation.inputs.demand.spec.preemption_policy.as_deref() == Some("Never") {
         return Err("not eligible due to preemptionPolicy=Never.".into());

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 
 use super::devices::allocator::{Allocator, ClaimPlan, PodDevices};
 use super::devices::fit::DeviceFit;
@@ -43,7 +43,7 @@ pub(super) fn plan(
     keys: &[ObjectKey],
     snapshot: &Snapshot,
     now: Timestamp,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Vec<Result<Plan, DecodeError>>, DecodeError> {
     let (index, profiles) = (&*snapshot.projection::<SchedulerIndex>(), Profiles::read(snapshot)?);
     let mut plans = vec![Ok(Plan::default()); keys.len()];
@@ -140,7 +140,7 @@ impl<'s> Round<'s> {
         pod: &Arc<Object>,
         inputs: Inputs<'s>,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let devices = match self.prepare_devices(pod, inputs, now) {
             Ok(devices) => devices,
@@ -196,7 +196,7 @@ impl<'s> Round<'s> {
         evaluation: &Evaluation<'s>,
         devices: Option<&PodDevices<'s>>,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let Some(node) = self.nodes.get(at) else { return Ok(waiting(Vec::new())) };
         let ClaimPlan { mut plan, extended_status } = match self.allocator.as_mut().zip(devices) {
@@ -249,7 +249,7 @@ impl<'s> Round<'s> {
         pod: &Object,
         evaluation: &mut Evaluation<'s>,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<(Option<usize>, Vec<Command>), DecodeError> {
         let found = preemption::choose(evaluation, &self.nodes, &mut self.budgets, rng);
         let why_not = found.as_ref().err().map(String::as_str);

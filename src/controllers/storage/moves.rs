@@ -20,7 +20,7 @@ mod users;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use rand::RngCore;
+use rand::Rng;
 
 use self::stored::{CANCELLED, StoredMove};
 use crate::disruption;
@@ -47,7 +47,7 @@ pub(super) fn plan(
     volume: &Arc<Object>,
     snapshot: &Snapshot,
     now: Timestamp,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Plan, DecodeError> {
     let stored = StoredMove::of(volume);
     if stored.is_foreign {

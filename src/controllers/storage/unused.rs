@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -43,7 +43,7 @@ impl Controller for UnusedClaims {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let pods = snapshot.list(id::PODS, Some(&key.name)).filter(|pod| !pod.is_ended_pod());
         let used: BTreeSet<String> = pods.flat_map(|pod| claim_names(pod)).collect_tree();

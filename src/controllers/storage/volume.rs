@@ -1,6 +1,6 @@
 //! The next step for a persistent volume: its phase, what becomes of it after its claim, its protection.
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use super::{moves, protect};
@@ -19,7 +19,7 @@ pub(super) fn plan(
     volume: &VolumeRef<'_>,
     snapshot: &Snapshot,
     now: Timestamp,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Plan, DecodeError> {
     let mut plan = moves::plan(volume.object, snapshot, now, rng)?;
     if plan.commands.is_empty() && ActiveMove::of(volume.object).is_none() {

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use rand::{Rng as _, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::*;
 use shoal_plan::Projection;

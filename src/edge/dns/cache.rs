@@ -143,7 +143,11 @@ mod tests {
     #[test]
     fn large_responses_evict_by_size() {
         let mut response = Message::query();
-        response.add_answer(Record::from_rdata(Name::root(), 30, RData::TXT(TXT::new(vec!["x".repeat(249); 240]))));
+        response.add_answer(Record::from_rdata(
+            Name::root(),
+            30,
+            RData::TXT(TXT::try_new(std::iter::repeat_n([b'x'; 249], 240)).unwrap()),
+        ));
         let key = |record_type| CacheKey { name: ".".into(), record_type, dnssec_ok: false, checking_disabled: false };
         let mut cache = AnswerCache::new(1000);
         let now = Instant::now();

@@ -19,6 +19,7 @@ const API_SERVER_NAME: &str = "kubernetes.default.svc";
 pub(super) fn client(ca_pem: &str) -> Result<TlsClient, rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca_pem.as_bytes()).flatten());
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     TlsClient::new(tls.with_root_certificates(roots).with_no_client_auth(), Some(API_SERVER_NAME))
@@ -81,6 +82,7 @@ mod tests {
     async fn serve_tls(name: &str) -> (SocketAddr, String) {
         let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let builder = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = builder.with_single_cert(vec![made.cert.der().clone()], key).unwrap();

@@ -1,6 +1,6 @@
 //! The reader, the writer and the lookups give the same results as `serde_json`.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use serde_json::json;
 

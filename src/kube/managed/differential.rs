@@ -1,6 +1,6 @@
 //! Detached managers store the same text as attached ones, on generated objects of every built-in kind.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use serde_json::{Map, Value, json};
 

@@ -110,6 +110,7 @@ impl fmt::Debug for LiveIdentity {
 /// The algorithms of the mesh: those of `ring`, AES-128-GCM first: it is beyond breaking, and has ten rounds where
 /// AES-256 has fourteen.
 pub fn provider() -> CryptoProvider {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let mut provider = ring::default_provider();
     provider.cipher_suites.shared_sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     provider

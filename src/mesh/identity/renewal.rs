@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{Credential, Error, Identity, Lifetimes, LiveIdentity, NodeRequest, request, request_for};
 use shoal_model::{Backoff, Timestamp};

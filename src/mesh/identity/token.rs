@@ -10,7 +10,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use ring::digest::{SHA256, digest};
 
 use super::Fingerprint;
@@ -93,7 +93,7 @@ pub struct JoinToken {
 
 impl JoinToken {
     /// Draws a new one for the cluster whose authority has this fingerprint.
-    pub fn generate(rng: &mut dyn RngCore, fingerprint: Fingerprint) -> Self {
+    pub fn generate(rng: &mut dyn Rng, fingerprint: Fingerprint) -> Self {
         Self { fingerprint, id: letters(rng, ID_LETTERS), secret: letters(rng, SECRET_LETTERS) }
     }
 
@@ -288,7 +288,7 @@ fn spelt(text: &str, letters: usize) -> Option<String> {
     (known && text.len() == letters).then(|| text.to_owned())
 }
 
-fn letters(rng: &mut dyn RngCore, count: usize) -> String {
+fn letters(rng: &mut dyn Rng, count: usize) -> String {
     let mut bytes = vec![0; count];
     rng.fill_bytes(&mut bytes);
     bytes.iter().filter_map(|byte| ALPHABET.get(usize::from(byte % 32))).map(|letter| char::from(*letter)).collect()

@@ -316,8 +316,8 @@ impl Dice {
     }
 }
 
-impl rand_core::TryRng for Dice {
-    type Error = rand_core::Infallible;
+impl rand::TryRng for Dice {
+    type Error = std::convert::Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
         Ok((self.next() >> 32) as u32)

@@ -81,6 +81,7 @@ impl TestAuthority {
     }
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
 pub fn client_builder() -> rustls::ConfigBuilder<rustls::ClientConfig, rustls::WantsVerifier> {
     rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -102,6 +103,7 @@ impl Paper {
 
 impl Credentials for Paper {
     fn server(&self, alpn: &[&[u8]]) -> Result<rustls::ServerConfig, CredentialsError> {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let roots = Arc::new(self.authority.roots());
         let verifier =

@@ -1,6 +1,6 @@
 //! Frames come out as they went in; nothing that arrives makes the decoder panic or grow.
 
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
 use super::*;
 use shoal_world::entropy::Rng;

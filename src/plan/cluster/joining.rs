@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use super::cloud::CloudProvider;
@@ -43,7 +43,7 @@ pub struct Registered {
 
 /// A number for a replica that no other ever had: the milliseconds since 1970, then random bits. Older replicas have lower
 /// ones, so that standbys stay those that they are when nodes join.
-pub fn replica_number(now: Timestamp, rng: &mut dyn RngCore) -> u64 {
+pub fn replica_number(now: Timestamp, rng: &mut dyn Rng) -> u64 {
     let millis = u64::try_from(now.0 / 1_000).unwrap_or(0);
     (millis << RANDOM_BITS | u64::from(rng.next_u32() >> (u32::BITS - RANDOM_BITS))).max(2)
 }

@@ -1,6 +1,6 @@
 //! Tests of the inventory, the offers and the reported health.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::health::PodDeviceHealth;

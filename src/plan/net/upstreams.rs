@@ -1,7 +1,7 @@
 //! Which nodes serve the API for others: voters, best first, and the standbys that answer from their copies where no voter
 //! does.
 
-use rand::RngCore;
+use rand::Rng;
 
 use shoal_model::SharedSort as _;
 
@@ -17,7 +17,7 @@ pub struct Upstream {
 }
 
 /// The order to try them in: those that are well, of these the near ones, at random among equals, so that clients spread.
-pub fn order(mut upstreams: Vec<Upstream>, rng: &mut dyn RngCore) -> Vec<String> {
+pub fn order(mut upstreams: Vec<Upstream>, rng: &mut dyn Rng) -> Vec<String> {
     upstreams.shared_sort_by_key(|one| (!one.well, !one.near, rng.next_u64()));
     upstreams.into_iter().map(|one| one.node).collect()
 }

@@ -17,7 +17,7 @@ use containerd_client::services::v1::{CreateRequest as CreateLease, DeleteReques
 use containerd_client::tonic::metadata::MetadataValue;
 use containerd_client::tonic::transport::Channel;
 use containerd_client::tonic::{Code, Request, Status};
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use crate::Error;
 use shoal_world::World;

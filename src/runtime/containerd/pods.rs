@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use crate::container::name_of_pod;
 use crate::logs::pump;

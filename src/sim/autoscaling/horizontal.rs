@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::subject::{AutoscalerSubject, Stage};

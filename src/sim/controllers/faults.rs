@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::Value;
 
 use shoal_kube::object::{DecodeError, Object};
@@ -101,7 +101,7 @@ impl Controller for Spoilt {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         let mut plan = self.real.reconcile(key, snapshot, now, rng)?;
         if let Some(object) = snapshot.get(key) {
@@ -124,7 +124,7 @@ impl Controller for Spoilt {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let mut plans = self.real.reconcile_batch(keys, snapshot, now, rng);
         for (key, plan) in keys.iter().zip(&mut plans) {

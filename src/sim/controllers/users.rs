@@ -1,6 +1,6 @@
 //! A user who starts jobs, scales and updates sets, deletes and evicts pods, and adds and removes nodes.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 

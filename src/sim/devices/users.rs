@@ -1,7 +1,7 @@
 //! A user who creates and deletes pods, claims, slices and a taint rule, and who terminates pods in place of their nodes.
 
 use futures::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ async fn create_pods(client: &Client, rng: &mut Rng) {
     let all: Vec<_> = TEMPLATES.into_iter().chain(SHARED_CLAIMS).chain([EXTENDED_RESOURCE]).collect();
     let requests = (0..rng.random_range(1..=5)).map(|_| {
         let count = rng.random_range(1..=2);
-        let needs: Vec<_> = all.choose_multiple(rng, count).copied().collect();
+        let needs: Vec<_> = all.sample(rng, count).copied().collect();
         let pod = objects::pod(&format!("pod-{}", rng.random_range(0..POD_NAMES)), &needs);
         let delay = std::time::Duration::from_millis(rng.random_range(0..3) * 300);
         async move {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::world::{Weather, World, micros, name};
 use shoal_mesh::member::{GossipRole, Life, Meta};

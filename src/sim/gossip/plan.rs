@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::Report;
@@ -210,7 +210,7 @@ impl Run {
         let nodes = self.fates.len();
         let others: Vec<usize> = (0..nodes).filter(|other| *other != node).collect();
         let size = if self.world.rng.random_bool(0.5) { 1 } else { self.world.rng.random_range(1..=others.len()) };
-        let chosen: Vec<usize> = others.choose_multiple(&mut self.world.rng, size).copied().collect();
+        let chosen: Vec<usize> = others.sample(&mut self.world.rng, size).copied().collect();
         for other in chosen {
             self.separate(node, other, true);
         }

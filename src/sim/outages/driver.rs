@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::cluster::fleet::Fleet;
 use crate::cluster::run::{SLICE, pass};

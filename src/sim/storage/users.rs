@@ -1,7 +1,7 @@
 //! Users of volumes on every node. A StatefulSet has local ones, two Deployments have attached ones; pods and claims called
 //! [`SCRATCH`] come and go, compete for volumes, and name claims that are in use.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! Reverts the scale-down of a StatefulSet with `whenScaled: Delete`, at a random point of its progress.
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use serde_json::{Value, json};
 
 use super::cluster::{CLAIM_NAMES, NAMESPACE, key, text};

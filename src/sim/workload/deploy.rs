@@ -1,6 +1,6 @@
 //! Users that deploy, scale, roll, break, mend and delete sets of pods.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{NAMESPACE, User, pause};

@@ -1,6 +1,6 @@
 //! Users that each own some config maps: what they were told about every write is what the invariants judge.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{NAMESPACE, User, pause};

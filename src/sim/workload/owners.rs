@@ -1,6 +1,6 @@
 //! Users whose objects own each other: in chains, in circles, themselves; and who delete them in every way.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 

@@ -33,6 +33,7 @@ impl BackupKeys {
     ///
     /// # Errors
     /// Where one is no key.
+    #[expect(deprecated, reason = "X25519 keys are what `age-keygen` writes")]
     pub fn for_recipients(recipients: &[String]) -> io::Result<Self> {
         let own = x25519::Identity::generate();
         let mut this =
@@ -84,7 +85,8 @@ impl BackupKeys {
     /// Where it cannot be read, or has something else.
     pub fn of_identities(file: &Path) -> io::Result<Self> {
         let found = IdentityFile::from_buffer(shoal_world::text_file::read(file)?.as_bytes())?;
-        Ok(Self { identities: found.into_identities().map_err(io::Error::other)?, ..Self::default() })
+        let identities = found.into_identities().map_err(io::Error::other)?;
+        Ok(Self { identities: identities.into_iter().map(|identity| identity as _).collect(), ..Self::default() })
     }
 
     /// Begins to write into `file`.

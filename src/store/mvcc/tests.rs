@@ -1,7 +1,7 @@
 //! Tests of the map against a naive model.
 
 use bytes::Bytes;
-use rand::{Rng as _, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::*;
 use crate::handle::Page;

@@ -20,8 +20,6 @@ use shoal_model::{ObjectKey, Revision};
 
 /// Bytes that a cached version is counted with beside its value.
 const CACHED_OVERHEAD: u64 = 320;
-/// What the cache takes a value's size to be, for the number of keys that it remembers of those that it dropped.
-const USUAL_BYTES: u64 = 4096;
 /// Keys that are read at a time.
 const PAGE_KEYS: usize = 1024;
 /// A batch that is not a checkpoint is closed once it holds this many bytes.
@@ -74,8 +72,7 @@ impl StateTable {
             let _ = table::remove(&*home.disk, &path);
         }
         let table = table::open(&home.disk, &path, create)?;
-        let items = usize::try_from(home.cache_bytes / USUAL_BYTES).unwrap_or(usize::MAX).max(1);
-        let cache = Mutex::new(Cache::with_weighter(items, home.cache_bytes, ByBytes));
+        let cache = Mutex::new(Cache::with_weighter(home.cache_bytes, ByBytes));
         let (kept, named) = (AtomicBool::new(!create), AtomicBool::new(!create));
         let retry = ReadRetry::new(home.disk.clone(), path.join("version"));
         let retained_keys = OnceLock::new();

@@ -118,7 +118,7 @@ impl Objects for FailingLists {
     }
 
     fn list(&self, scope: &Scope) -> Result<(Vec<Arc<Record>>, Revision), Error> {
-        match self.failures_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
+        match self.failures_left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
             Ok(_) => Err(Error::Unavailable),
             Err(_) => Objects::list(&self.store, scope),
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::{Rng as _, RngCore, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use self::platter::{Inode, NameChange, Pending, Platter, apply, write};
 use super::{Disk, DiskFile};
@@ -117,7 +117,7 @@ impl SimDisk {
     }
 
     /// Cuts the power: handles of this boot die, and of what was not synced `rng` decides what is left.
-    pub fn crash(&self, rng: &mut dyn RngCore) {
+    pub fn crash(&self, rng: &mut dyn rand::Rng) {
         let mut platter = self.0.lock();
         platter.lose_names(rng);
         for inode in platter.files.values_mut() {

@@ -5,7 +5,7 @@
 // Do not run `go mod tidy`: it drops the modules that only the suite's test files import.
 module shoal.dev/conformance
 
-go 1.26.0
+go 1.27.0
 
 require k8s.io/kubernetes v1.37.2
 

@@ -157,7 +157,7 @@ fn fault(node: &mut Node, daemon: Option<&mut Containerd>, kind: usize, random: 
         (2, Some(daemon)) => return daemon.crash(),
         (1 | 2, None) => processes(node, "/shims"),
         _ => {
-            if rand::Rng::random_bool(random, 0.5) {
+            if rand::RngExt::random_bool(random, 0.5) {
                 node.kill_9()
             } else {
                 node.kill_node_process()
@@ -165,7 +165,7 @@ fn fault(node: &mut Node, daemon: Option<&mut Containerd>, kind: usize, random: 
             return node.launch();
         }
     };
-    for pid in victims.choose_multiple(random, 3) {
+    for pid in victims.sample(random, 3) {
         // It may have ended by itself.
         let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
     }

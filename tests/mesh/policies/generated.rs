@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::process::Stdio;
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
@@ -100,7 +100,7 @@ fn policy(random: &mut ChaCha8Rng, blocks: &[String]) -> Value {
     for rule in &mut rules {
         for (field, choices) in [(side, peers.as_slice()), ("ports", ports.as_slice())] {
             let count = random.random_range(0..4_usize);
-            rule[field] = choices.choose_multiple(random, count).cloned().collect();
+            rule[field] = choices.sample(random, count).cloned().collect();
         }
     }
     let mut spec = json!({ "podSelector": selectors.choose(random).unwrap(), "policyTypes": [policy_type] });

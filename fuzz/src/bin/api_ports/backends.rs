@@ -75,6 +75,7 @@ pub fn set_responses(mut bytes: &[u8]) {
 pub async fn start(certificate: Arc<dyn ResolvesServerCert>) {
     let added = Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]).status();
     assert!(added.expect("ip is installed").success());
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let tls = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 
 use shoal_controllers::networking::gateway;
 use shoal_controllers::preview::{self, Preview};
@@ -38,7 +38,7 @@ impl Planner for BuiltInPlanner {
         preview::sources().into_iter().collect()
     }
 
-    fn forecast(&self, request: ForecastRequest<'_>, rng: &mut dyn RngCore) -> PodForecast {
+    fn forecast(&self, request: ForecastRequest<'_>, rng: &mut dyn Rng) -> PodForecast {
         let after =
             Preview::within(request.budget, request.is_cancelled, request.snapshot, request.changes, request.now, rng);
         preview::pods::forecast(request.snapshot, &after, request.is_visible)

@@ -18,7 +18,7 @@ impl Controller for Daily {
         vec![object.key.clone()]
     }
 
-    fn reconcile(&self, _: &ObjectKey, _: &Snapshot, _: Timestamp, _: &mut dyn RngCore) -> Result<Plan, DecodeError> {
+    fn reconcile(&self, _: &ObjectKey, _: &Snapshot, _: Timestamp, _: &mut dyn Rng) -> Result<Plan, DecodeError> {
         self.0.fetch_add(1, Ordering::SeqCst);
         Ok(Plan { commands: Vec::new(), again_after: Some(Duration::from_hours(24)) })
     }

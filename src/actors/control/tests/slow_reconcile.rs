@@ -18,7 +18,7 @@ impl Controller for Delayed {
         Vec::new()
     }
 
-    fn reconcile(&self, key: &ObjectKey, _: &Snapshot, _: Timestamp, _: &mut dyn RngCore) -> Result<Plan, DecodeError> {
+    fn reconcile(&self, key: &ObjectKey, _: &Snapshot, _: Timestamp, _: &mut dyn Rng) -> Result<Plan, DecodeError> {
         // The first poll moves the clock.
         tokio::time::advance(Duration::from_millis(key.name.parse().unwrap())).now_or_never();
         Ok(Plan::default())

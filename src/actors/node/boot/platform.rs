@@ -39,8 +39,8 @@ use shoal_runtime::network::wireguard::{HostTunnels, TunnelOptions, Tunnels};
 use shoal_runtime::probe::{HollowProber, NetProber, Prober};
 use shoal_runtime::volume::{DiskVolumes, HollowVolumes, Volumes};
 use shoal_runtime::{ContainerRuntime, PodNetwork, machine, mounts};
-use shoal_world::task::spawn_blocking;
 use shoal_world::World;
+use shoal_world::task::spawn_blocking;
 
 /// Cgroup below which all pods of Shoal are.
 const CGROUP_ROOT: &str = "shoal";

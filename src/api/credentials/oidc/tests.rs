@@ -76,6 +76,7 @@ pub struct Provider {
 
 impl Provider {
     pub async fn start(keys: Value) -> Self {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
         let key = TlsKey::generate().unwrap();
@@ -83,6 +84,7 @@ impl Provider {
         let ca_file = dir.path().join("ca.pem");
         std::fs::write(&ca_file, certificate.pem()).unwrap();
         let secret = PrivateKeyDer::from_pem_slice(key.serialize_pem().as_bytes()).unwrap();
+        #[expect(deprecated, reason = "the process has a default provider")]
         let config = rustls::ServerConfig::builder().with_no_client_auth();
         let config = config.with_single_cert(vec![certificate.der().clone()], secret).unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));

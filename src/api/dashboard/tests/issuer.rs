@@ -45,6 +45,7 @@ pub struct TestIssuer {
 
 impl TestIssuer {
     pub async fn start(clock: Arc<dyn Clock>) -> Self {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
@@ -52,6 +53,7 @@ impl TestIssuer {
         let ca_file = directory.path().join("ca.pem");
         std::fs::write(&ca_file, certificate.pem()).unwrap();
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        #[expect(deprecated, reason = "the process has a default provider")]
         let config = rustls::ServerConfig::builder().with_no_client_auth();
         let config = config.with_single_cert(vec![certificate.der().clone()], key).unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));

@@ -52,6 +52,7 @@ impl Authority {
         let (certificate, key) = self.leaf("server", "servers");
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
             .allow_unauthenticated()
@@ -78,6 +79,7 @@ impl Credentials for Material {
     }
 
     fn client(&self, _: &[&[u8]]) -> Result<rustls::ClientConfig, CredentialsError> {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()?;
         Ok(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
@@ -128,6 +130,7 @@ impl Running {
     fn client(&self, as_admin: bool, protocol: &[u8]) -> rustls::ClientConfig {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(self.authority.pem.as_bytes()).unwrap()).unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

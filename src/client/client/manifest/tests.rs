@@ -135,6 +135,7 @@ fn directories_are_read_in_lexical_order_and_recursively_on_request() {
 
 #[tokio::test]
 async fn downloads_are_limited_in_size_time_and_redirects() {
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let long = Duration::from_secs(60);
     let limits = DownloadLimits { max_bytes: 4, idle_timeout: long, total_timeout: long };

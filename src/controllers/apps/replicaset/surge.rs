@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use super::replica::SetPod;
@@ -116,7 +116,7 @@ impl<'a> Surge<'a> {
     }
 
     /// Creates the replacements that are missing, at most `limit`.
-    pub(super) fn create(&self, set: &Set, limit: usize, rng: &mut dyn RngCore) -> Result<Vec<Command>, DecodeError> {
+    pub(super) fn create(&self, set: &Set, limit: usize, rng: &mut dyn Rng) -> Result<Vec<Command>, DecodeError> {
         let mut commands = Vec::new();
         if self.unreplaced().next().is_none() {
             return Ok(commands);

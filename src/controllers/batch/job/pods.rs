@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use super::tally::{FAILURES, FINALIZER, FinishedPod, INDEX};
@@ -23,7 +23,7 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 impl Run<'_> {
     /// Brings the number of active pods to what is wanted.
-    pub(super) fn manage(&mut self, tally: &PodTally, rng: &mut dyn RngCore) -> Result<(), DecodeError> {
+    pub(super) fn manage(&mut self, tally: &PodTally, rng: &mut dyn Rng) -> Result<(), DecodeError> {
         let left = match self.spec.completions.map(workload::count) {
             _ if self.is_suspended() => 0,
             Some(all) => all.saturating_sub(tally.succeeded),

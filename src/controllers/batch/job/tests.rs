@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::tests::TestCluster;
 use crate::tests::workloads::manifest;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::Controller;

@@ -3,7 +3,7 @@
 //! One change can affect many objects. So a round of changes is resolved once, and only the objects that are out of date
 //! are queued. Each has its own key, so that a refused write delays no other.
 
-use rand::RngCore;
+use rand::Rng;
 use serde_json::json;
 
 use super::report;
@@ -83,7 +83,7 @@ impl Controller for Gateways {
         key: &ObjectKey,
         snapshot: &Snapshot,
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<Plan, DecodeError> {
         self.reconcile_batch(std::slice::from_ref(key), snapshot, now, rng).pop().unwrap_or_else(|| Ok(Plan::default()))
     }
@@ -93,7 +93,7 @@ impl Controller for Gateways {
         keys: &[ObjectKey],
         snapshot: &Snapshot,
         now: Timestamp,
-        _rng: &mut dyn RngCore,
+        _rng: &mut dyn Rng,
     ) -> Vec<Result<Plan, DecodeError>> {
         let mut changes = report::changes(snapshot);
         let plan = |key: &ObjectKey| {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
-use rand::RngCore;
+use rand::Rng;
 use serde_json::{Value, json};
 
 use super::claims::{ClaimWrite, PodClaim, PodClaims, Unstored, results};
@@ -140,7 +140,7 @@ impl<'s> Allocator<'s> {
         devices: &PodDevices<'s>,
         (at, node): (usize, &NodeInfo),
         now: Timestamp,
-        rng: &mut dyn RngCore,
+        rng: &mut dyn Rng,
     ) -> Result<ClaimPlan, DecodeError> {
         let pod = &devices.pod;
         let mut planned = ClaimPlan::default();

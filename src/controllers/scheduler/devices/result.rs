@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSele
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult, DeviceClaim, DeviceRequestAllocationResult,
 };
-use rand::RngCore;
+use rand::Rng;
 
 use super::capacity;
 use super::pool::Reach;
@@ -19,7 +19,7 @@ pub(super) fn allocations(
     picks: &[Pick<'_>],
     node: &str,
     now: Timestamp,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Vec<AllocationResult> {
     let with_alternative = |pick| Some((alternative_of(requests, pick)?, pick));
     let picks: Vec<(&Alternative, &Pick<'_>)> = picks.iter().filter_map(with_alternative).collect();
@@ -41,7 +41,7 @@ fn alternative_of<'r>(requests: &'r Requests, pick: &Pick<'_>) -> Option<&'r Alt
     requests.all.get(pick.request)?.get(pick.alternative)
 }
 
-fn result(alternative: &Alternative, pick: &Pick<'_>, mut rng: &mut dyn RngCore) -> DeviceRequestAllocationResult {
+fn result(alternative: &Alternative, pick: &Pick<'_>, mut rng: &mut dyn Rng) -> DeviceRequestAllocationResult {
     let device = &pick.device.spec;
     let is_shared = pick.device.is_shareable();
     let consumed = if is_shared { capacity::consumption(device, &alternative.capacity).and_then(listed) } else { None };

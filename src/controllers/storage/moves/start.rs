@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::RngCore;
+use rand::Rng;
 
 use super::fit::{self, PodFit};
 use super::stored::{self, CANCELLED, StoredMove};
@@ -25,7 +25,7 @@ pub(super) fn plan(
     volume: &Arc<Object>,
     snapshot: &Snapshot,
     now: Timestamp,
-    rng: &mut dyn RngCore,
+    rng: &mut dyn Rng,
 ) -> Result<Vec<Command>, DecodeError> {
     let stored = StoredMove::of(volume);
     let Some(request) = stored.request.clone() else { return Ok(Vec::new()) };

@@ -50,6 +50,7 @@ pub async fn connect(proxy: &IngressProxy, at: SocketAddr) -> h3::client::SendRe
     proxy.configure(IngressConfig { materials, ..config(routes()) });
     let mut roots = rustls::RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
+    #[expect(deprecated, reason = "the process has a default provider")]
     let mut tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     tls.alpn_protocols = vec![b"h3".to_vec()];
     let config = quinn::ClientConfig::new(Arc::new(quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap()));

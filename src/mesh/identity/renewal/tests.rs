@@ -28,7 +28,7 @@ struct Flaky {
 impl Signer for Flaky {
     async fn sign(&self, request: NodeRequest) -> Result<String, String> {
         self.asked.fetch_add(1, Ordering::Relaxed);
-        if self.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+        if self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
             return Err("no quorum".into());
         }
         self.inner.sign(request).await

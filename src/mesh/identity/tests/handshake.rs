@@ -228,6 +228,7 @@ fn api_client(of: &Member, admin: bool) -> ClientConfig {
 /// one.
 fn client_of(of: &Member, user: Option<&str>) -> ClientConfig {
     use rustls_pki_types::pem::PemObject;
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     for known in of.identity.bundle().authorities() {

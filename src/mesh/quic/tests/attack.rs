@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

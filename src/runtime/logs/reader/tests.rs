@@ -1,7 +1,5 @@
 //! Reading what a writer wrote, with every option, over rotation.
 
-use futures::StreamExt as _;
-
 use super::*;
 use crate::logs::cri::Stream;
 use crate::logs::writer::{LogWriter, Rotation};
@@ -133,7 +131,7 @@ async fn what_a_pod_plants_among_the_logs_is_neither_read_nor_written() {
 /// A model: numbered lines are written while rotation fails now and then, and a follower reads at random times.
 #[test]
 fn a_follower_sees_lines_in_order_and_is_told_of_every_gap() {
-    use rand::Rng as _;
+    use rand::RngExt as _;
     use shoal_world::entropy::{Entropy as _, SeededEntropy};
     let mut gaps = 0;
     for seed in 0..20 {

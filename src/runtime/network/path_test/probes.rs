@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use nix::libc;
-use rand::Rng as _;
+use rand::RngExt as _;
 use shoal_world::entropy::{Entropy as _, SystemEntropy};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::time::Instant;

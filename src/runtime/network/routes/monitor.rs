@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_node::net::routes::paths::{MIN_INTERVAL, PathState, PeerPath};
 use shoal_node::net::routes::{Admitted, mac};

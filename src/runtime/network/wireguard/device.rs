@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec, LinkWireguard};
 use shoal_node::net::wireguard::{DevicePeer, PeerChange};

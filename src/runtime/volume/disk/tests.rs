@@ -1,7 +1,7 @@
 //! Files of pods, and who may write them.
 
 use std::fs::File;
-use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::os::unix::fs::symlink;
 
 use super::*;
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, seq::IndexedRandom as _};
 
 use super::act::leads;
 use super::undo::open;

@@ -1,7 +1,7 @@
 //! Control actors: on each node a candidate for each, who takes the place of the last one by raising its epoch, works
 //! under it until it is refused, and sometimes far too long.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{ClusterUser, pause, value_of};
 use crate::cluster::history::{Answer, Ask};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ClusterUser, REGISTERS, name_of, pause};

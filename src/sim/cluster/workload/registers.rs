@@ -1,6 +1,6 @@
 //! Clients that read, write, compare-and-swap and delete a few registers through their own node.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{ClusterUser, pause, value_of};
 use crate::cluster::history::Ask;

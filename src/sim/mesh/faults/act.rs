@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::{CLOCK_BOUND, FAIR_LOSS, Later, Storm};
 use crate::mesh::fleet::{CERTIFIERS, Fleet};

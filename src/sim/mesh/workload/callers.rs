@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::actors::{COUNTER, Counting, Dawdling, ECHO, EchoReply, EchoRequest, Echoing, FICKLE, PIPE, SLOW, Visiting};

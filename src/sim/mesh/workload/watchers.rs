@@ -1,6 +1,6 @@
 //! Who watches: remote actors, one after another, each until it ends.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::actors::{COUNTER, FICKLE};
 use super::{WorkloadContext, pause};

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::{Rng as _, RngCore};
+use rand::RngExt as _;
 
 use super::{Faults, SECTOR};
 use crate::entropy::Rng;
@@ -103,7 +103,7 @@ impl Platter {
     }
 
     /// Of the name changes of each directory a prefix survives.
-    pub(super) fn lose_names(&mut self, rng: &mut dyn RngCore) {
+    pub(super) fn lose_names(&mut self, rng: &mut dyn rand::Rng) {
         let journal = std::mem::take(&mut self.journal);
         let dirs: BTreeSet<PathBuf> = journal.iter().map(|change| change.dir().to_owned()).collect_tree();
         for dir in dirs {
@@ -165,7 +165,7 @@ impl Pending {
 
 impl Inode {
     /// Each unsynced change is kept, dropped, cut short, or kept sector by sector.
-    pub(super) fn lose(&mut self, rng: &mut dyn RngCore) {
+    pub(super) fn lose(&mut self, rng: &mut dyn rand::Rng) {
         let mut left = self.durable.clone();
         for change in std::mem::take(&mut self.pending) {
             match change {
@@ -179,7 +179,7 @@ impl Inode {
     }
 }
 
-fn tear(bytes: &mut Vec<u8>, offset: usize, data: &[u8], rng: &mut dyn RngCore) {
+fn tear(bytes: &mut Vec<u8>, offset: usize, data: &[u8], rng: &mut dyn rand::Rng) {
     let style = rng.random_range(0..4);
     let cut = rng.random_range(0..=data.len());
     let mut at = 0;

@@ -1,6 +1,6 @@
 //! Cancellation of previews.
 
-use rand::RngCore;
+use rand::Rng;
 use tokio::sync::Notify;
 
 use super::*;
@@ -29,7 +29,7 @@ impl Planner for Endless {
         Vec::new()
     }
 
-    fn forecast(&self, request: ForecastRequest<'_>, _: &mut dyn RngCore) -> PodForecast {
+    fn forecast(&self, request: ForecastRequest<'_>, _: &mut dyn Rng) -> PodForecast {
         assert!(!(request.is_cancelled)());
         self.started.notify_one();
         for _ in 0..3000 {

@@ -60,6 +60,7 @@ impl WebhookServer {
         let key = rcgen::KeyPair::generate().unwrap();
         let names = ["127.0.0.1".to_owned(), "hook.default.svc".to_owned()];
         let certificate = rcgen::CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()

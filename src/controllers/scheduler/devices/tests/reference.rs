@@ -1,6 +1,6 @@
 //! The search, with its shortcuts and caches, against an enumeration of all choices.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 
 use super::*;

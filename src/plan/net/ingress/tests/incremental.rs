@@ -1,7 +1,7 @@
 //! The incremental translation, compared with the full one.
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::annotations::{configure, ingress, serving, with_tls};

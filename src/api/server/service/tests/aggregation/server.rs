@@ -43,6 +43,7 @@ pub struct WardleServer {
 
 impl WardleServer {
     pub async fn start(front_proxy_ca: &str) -> Self {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let key = rcgen::KeyPair::generate().unwrap();
         let certificate =
