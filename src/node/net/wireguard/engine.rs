@@ -242,9 +242,6 @@ impl TunnelEngine {
                 node: name.clone(),
                 path: peer.map_or(TunnelPath::Direct, |peer| peer.path.clone()),
                 is_up: peer.is_some_and(TunnelPeer::is_up),
-                host_ports: (self.nodes.get(name).and_then(|node| node.record.as_ref()))
-                    .map(|record| record.host_ports.clone())
-                    .unwrap_or_default(),
                 is_encrypted: self.is_encrypted(name),
                 endpoint: entry.and_then(|entry| entry.endpoint),
                 last_handshake: entry.and_then(|entry| entry.last_handshake),
