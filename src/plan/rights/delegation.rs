@@ -178,8 +178,13 @@ fn rank(workload: &Object) -> u8 {
     }
 }
 
+/// Some charts name their ServiceAccount as a user, or bind the group of one namespace's ServiceAccounts.
 fn is_service_account(subject: &Subject) -> bool {
-    subject.kind == "ServiceAccount" || (subject.kind == "User" && subject.name.starts_with(super::ACCOUNT_PREFIX))
+    match subject.kind.as_str() {
+        "User" => subject.name.starts_with(super::ACCOUNT_PREFIX),
+        "Group" => subject.name.starts_with("system:serviceaccounts:"),
+        kind => kind == "ServiceAccount",
+    }
 }
 
 /// A rule with `resourceNames` counts too: changing one workload is enough.

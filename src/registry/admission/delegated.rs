@@ -3,6 +3,8 @@
 //! Unlike the label `enforce`, this rejects a workload when it is written. A stored template with violations is therefore
 //! older than the restriction, or an administrator has accepted it, and its controller may keep creating pods from it.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use k8s_openapi::api::rbac::v1::RoleBinding;
 use serde_json::Value;
@@ -17,7 +19,7 @@ use shoal_kube::Typed as _;
 use shoal_kube::json::{at, is_true, list, text};
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, ResourceId};
+use shoal_model::{ObjectKey, ResourceId, Scope};
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::defaults::ClosedDefault;
 use shoal_plan::rights::delegation::{self, ExemptPod, WORKLOADS};
@@ -25,6 +27,7 @@ use shoal_policy::pod_security::{
     DELEGATED_STANDARD, ENFORCE_LABEL, LABEL_PREFIX, PodSecurityConfig, PodViolations, is_same_template,
     is_significant_update, pod_fingerprint, pod_template,
 };
+use shoal_view::Stored as _;
 
 /// The field manager of the writes of an undo.
 pub const UNDO_FIELD_MANAGER: &str = "shoal-undo";
@@ -117,8 +120,14 @@ impl DelegatedNamespaces {
             return;
         }
         let Some(config) = read_config(&snapshot, request) else { return };
+        // Only the cache of a node that runs the controllers has the workloads.
+        let mut stored = Snapshot::default();
+        for resource in WORKLOADS {
+            let page = request.store.list(&Scope::resource(resource, Some(namespace)), None, None, 0);
+            page.iter().flat_map(|page| &page.records).for_each(|record| stored.put(Arc::new(record.object())));
+        }
         let violations = |resource: ResourceId, workload: &Value| config.delegated_violations(resource, workload);
-        let workloads = delegation::privileged_workloads(&snapshot, namespace, &violations);
+        let workloads = delegation::privileged_workloads(&stored, namespace, &violations);
         if !workloads.is_empty() {
             request.warnings.add(delegation::describe_privileged(namespace, &workloads));
         }
@@ -169,8 +178,12 @@ impl DelegatedNamespaces {
             // A restart gives the pods of a Deployment another owner.
             return exempt.iter().any(|entry| entry.digest == wanted.digest);
         }
-        let has_operator = snapshot.by_uid(uid).is_some_and(|owner| !WORKLOADS.iter().any(|id| owner.key.is(*id)));
-        request.identity.account_namespace().is_some() && has_operator && exempt.contains(&wanted)
+        let is_operated = |(resource, owner): (ResourceId, Value)| {
+            !WORKLOADS.contains(&resource) && text(&owner, "/metadata/uid") == uid
+        };
+        request.identity.account_namespace().is_some()
+            && exempt.contains(&wanted)
+            && read_controller(request, pod).is_some_and(is_operated)
     }
 }
 
@@ -191,12 +204,15 @@ fn read_config(snapshot: &Snapshot, request: &AdmissionRequest<'_>) -> Option<Po
 
 /// Whether the controller of `object` is a built-in workload whose template has violations.
 fn has_privileged_controller(config: &PodSecurityConfig, request: &AdmissionRequest<'_>, object: &Value) -> bool {
-    let violations = delegation::controller_reference(object).and_then(|owner| {
-        let resource = request.catalog.current().by_kind(text(owner, "/apiVersion"), text(owner, "/kind"))?.id;
-        let workload = read_stored(request, &ObjectKey::new(resource, request.namespace, text(owner, "/name")))?;
-        config.delegated_violations(resource, &workload)
-    });
-    violations.is_some()
+    read_controller(request, object).is_some_and(|(id, owner)| config.delegated_violations(id, &owner).is_some())
+}
+
+/// Reads the replica, because the cache of a node that runs no controllers lacks most resources.
+fn read_controller(request: &AdmissionRequest<'_>, object: &Value) -> Option<(ResourceId, Value)> {
+    let owner = delegation::controller_reference(object)?;
+    let resource = Arc::clone(request.catalog.current().by_kind(text(owner, "/apiVersion"), text(owner, "/kind"))?);
+    let namespace = if resource.namespaced { request.namespace } else { "" };
+    Some((resource.id, read_stored(request, &ObjectKey::new(resource.id, namespace, text(owner, "/name")))?))
 }
 
 fn read_stored(request: &AdmissionRequest<'_>, key: &ObjectKey) -> Option<Value> {
