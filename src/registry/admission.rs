@@ -78,7 +78,7 @@ pub use external::{ExternalRequest, Matched};
 pub use guard::{CommitGuard, PendingCommit};
 pub use lifecycle::NamespaceLifecycle;
 pub use lookup::readable;
-pub use own_objects::TOKEN_KEYS;
+pub use own_objects::{TOKEN_KEYS, WORKER_ONLY_PREFIX};
 pub use plugin::{Admission, Mutated, Reinvocation};
 pub use pod_security::PodSecuritySettings;
 pub use projection::{CompiledObjects, ConfigProjection};

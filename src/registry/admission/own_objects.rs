@@ -13,6 +13,9 @@ use shoal_plan::cluster::{placement, restore};
 /// The name of the Secret with the token signing keys.
 pub const TOKEN_KEYS: &str = "shoal-token-keys";
 
+/// With a node's name, the name of the ConfigMap that bars the node from replicas.
+pub const WORKER_ONLY_PREFIX: &str = "shoal-worker-only-";
+
 /// See the module.
 pub struct OwnObjects;
 
@@ -23,7 +26,10 @@ const TRUST: [&str; 6] =
 /// Whether a ConfigMap of `kube-system` says who belongs to the cluster.
 fn is_trust(name: &str) -> bool {
     let first = name.trim_end_matches(|letter: char| letter.is_ascii_digit()).trim_end_matches('-');
-    TRUST.contains(&name) || TRUST.contains(&first) || name == shoal_plan::aggregation::FRONT_PROXY_CA
+    TRUST.contains(&name)
+        || TRUST.contains(&first)
+        || name == shoal_plan::aggregation::FRONT_PROXY_CA
+        || name.starts_with(WORKER_ONLY_PREFIX)
 }
 
 #[async_trait]

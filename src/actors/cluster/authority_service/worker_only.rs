@@ -11,6 +11,7 @@ use shoal_kube::status::Status;
 use shoal_model::NodeId;
 use shoal_plan::cluster::roles::{CONTROL, Eligibility};
 use shoal_plan::{Command, write};
+use shoal_registry::admission::WORKER_ONLY_PREFIX;
 
 impl AuthorityService {
     pub(super) fn is_worker_only(&self, node: &str) -> Result<bool, Status> {
@@ -39,5 +40,5 @@ impl AuthorityService {
 }
 
 fn record_name(node: &str) -> String {
-    format!("shoal-worker-only-{node}")
+    format!("{WORKER_ONLY_PREFIX}{node}")
 }
