@@ -106,7 +106,7 @@ impl Members {
             only_links,
             unavailable_apis: shoal_plan::aggregation::unavailable_apis(&snapshot),
             audit: self.cluster_config.audit_notices(),
-            exemptions: super::exemptions::list(store).await,
+            exemptions: super::exemptions::list(self).await,
             tasks: tasks::summaries(&self.world.tasks),
             quorum,
             ..StatusReport::default()

@@ -95,6 +95,20 @@ pub fn list_exemptions(snapshot: &Snapshot) -> Vec<String> {
     lists.flatten().map(|workload| describe(&workload)).collect()
 }
 
+/// One line for each delegated namespace that a label or a setting opens to privileged pods. Reads no workloads.
+pub fn list_unrestricted(snapshot: &Snapshot) -> Vec<String> {
+    let stored = delegation::stored_settings(snapshot);
+    let config = PodSecurityConfig::from_settings(|key| stored.get(key).map(String::as_str));
+    let is_open_by_default = delegation::has_explicit_level(&stored) && config.defaults.enforce.is_privileged();
+    let is_open = |namespace: &Object| {
+        config.is_exempt_namespace(&namespace.key.name)
+            || select::label(namespace, ENFORCE_LABEL).map_or(is_open_by_default, |level| level == "privileged")
+    };
+    let open = snapshot.list(id::NAMESPACES, None).filter(|namespace| is_open(namespace));
+    let names = open.map(|namespace| &*namespace.key.name).filter(|name| delegation::is_delegated(snapshot, name));
+    names.map(|name| format!("namespace {name} lets its users run privileged pods")).collect()
+}
+
 fn describe(workload: &str) -> String {
     format!("{workload} remains privileged")
 }

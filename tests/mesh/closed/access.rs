@@ -35,6 +35,13 @@ fn wait_for(node: &Machine, line: &str, wanted: &str) {
     wait_until(line, PATIENCE, || same(try_kubectl(node, line)?.trim(), wanted));
 }
 
+fn assert_exempt(node: &Machine, line: &str) {
+    wait_until(line, PATIENCE, || {
+        let status = node.try_shoal(&["status"])?;
+        if status.contains(line) { Ok(()) } else { Err(status) }
+    });
+}
+
 fn host_spec(path: &str) -> Value {
     json!({
         "terminationGracePeriodSeconds": 0, "volumes": [{ "name": "host", "hostPath": { "path": path } }],
@@ -56,7 +63,10 @@ fn deployment(name: &str, spec: &Value) -> Value {
 #[test]
 fn pod_security_holds_a_delegated_namespace_and_keeps_its_workloads() {
     let segment = Segment::new();
-    let node = Machine::found(&segment, "a", "hollow");
+    let leader = Machine::found(&segment, "a", "hollow");
+    // A node that runs no controllers caches fewer objects.
+    let token = leader.token(&["--ttl", "48h", "--control"]);
+    let node = Machine::joined(&segment, "b", "hollow", &leader, &token);
     wait_for(&node, "get serviceaccount default -o=name", "serviceaccount/default");
     kubectl(&node, "create role chart --verb=* --resource=pods");
     kubectl(&node, "create rolebinding chart --role=chart --serviceaccount=default:operator");
@@ -91,6 +101,9 @@ fn pod_security_holds_a_delegated_namespace_and_keeps_its_workloads() {
     kubectl(&node, "rollout status deployment/logs");
 
     wait_for(&node, r"get namespace default -o=jsonpath={.metadata.labels.shoal\.dev/delegated}", "true");
+    assert_exempt(&node, "deployments.apps/default/logs (hostPath volumes) remains privileged");
+    assert_exempt(&node, "pods/default/database (hostPath volumes) remains privileged");
+    assert_exempt(&node, "admits voters until");
     kubectl(&node, "delete pod database");
     assert_refused(send(&node, &format!("create {OPERATOR}"), &operated("/")), ENFORCE);
     assert_refused(send(&node, "create --as=jane", &operated("/srv")), ENFORCE);
@@ -130,6 +143,9 @@ fn check_labels_are_protected(node: &Machine) {
 
     kubectl(node, &format!("label namespace default {ENFORCE}=privileged"));
     create().unwrap();
+    assert_exempt(node, "namespace default lets its users run privileged pods");
+    let record = "create configmap shoal-worker-only-b -n kube-system";
+    assert_refused(try_kubectl(node, record), "managed by the cluster");
 }
 
 #[test]

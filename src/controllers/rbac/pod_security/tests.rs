@@ -47,6 +47,8 @@ fn delegation_needs_a_user_who_writes_workloads_or_a_user_role() {
         ("own", "update", "deployments/scale", ("User", "jane"), false),
         ("own", "*", "*", ("ServiceAccount", "chart"), false),
         ("own", "*", "*", ("User", "system:serviceaccount:shop:chart"), false),
+        ("own", "*", "*", ("Group", "system:serviceaccounts:shop"), false),
+        ("own", "*", "*", ("Group", "system:serviceaccounts"), true),
     ] {
         let (mut cluster, _) = cluster(&defaults::initial_labels());
         let bound =
@@ -77,6 +79,7 @@ fn delegation_yields_to_an_explicit_setting() {
         let fields = json!({ "metadata": { "namespace": settings::NAMESPACE }, "data": data });
         cluster.put(object("v1", "ConfigMap", settings::NAME, fields));
         assert_eq!(list_affected(&cluster.snapshot).len(), expected, "{key}");
+        assert_eq!(list_unrestricted(&cluster.snapshot).len(), 1 - expected, "{key}");
     }
 }
 
