@@ -24,17 +24,19 @@ export function Changes({ target, isOptional }: { target: UndoTarget; isOptional
   const [isRevealed, setRevealed] = useState(false);
   const { onChoose, dialog, version } = useUndoControls();
   const path = historyPath(target, { limit, reveal: isRevealed || undefined });
-  const history = useFetch<HistoryList>(path, { everyMs: REFRESH_MS, version });
+  // Each request for the values is an audit event, so it is not repeated.
+  const history = useFetch<HistoryList>(path, { everyMs: isRevealed ? undefined : REFRESH_MS, version });
   const items = history.data?.items ?? [];
   const canReveal = isRevealed || items.some(({ fields }) => fields?.some(({ hidden }) => hidden));
-  const actions = items[0] && (
+  // A user without `update` gets an error instead of the values, and needs the button to return.
+  const actions = (isRevealed || items[0]) && (
     <>
       {canReveal && (
         <Button small icon={isRevealed ? EyeOff : Eye} onClick={() => setRevealed(!isRevealed)}>
           {isRevealed ? "Hide values" : "Show values"}
         </Button>
       )}
-      <PurgeButton entry={items[0]} onChoose={onChoose} />
+      {items[0] && <PurgeButton entry={items[0]} onChoose={onChoose} />}
     </>
   );
   const content = (list: HistoryList): VNode =>
@@ -52,7 +54,7 @@ export function Changes({ target, isOptional }: { target: UndoTarget; isOptional
     );
   return (
     <>
-      {(!isOptional || items.length > 0) && (
+      {(!isOptional || isRevealed || items.length > 0) && (
         <Card title="Changes" subtitle={items[0] && history.data && describeRetention(history.data)} actions={actions}>
           <Async value={history}>{content}</Async>
         </Card>
