@@ -67,8 +67,14 @@ pub trait Tunnels: Send + Sync + 'static {
     /// is `None`, those of an earlier process stay. Repeating a call is cheap.
     async fn route(&self, stage: TunnelStage, peers: Option<&[TunnelRoute]>) -> Result<(), Error>;
 
-    /// Rejects packets to the pod ranges of other nodes, until the next [`Self::route`]. It needs no WireGuard.
+    /// Rejects packets to the pod ranges of other nodes, also during later boots, until the next [`Self::route`] or
+    /// [`Self::remove`]. It needs no WireGuard.
     async fn block_other_pods(&self) -> Result<(), Error>;
+
+    /// Whether the host blocks the pod and Service ranges during its next boot.
+    async fn is_blocked_at_boot(&self) -> bool {
+        false
+    }
 
     /// A probe that cannot be sent counts as lost.
     async fn send_probes(&self, probes: &[TunnelProbe]);
@@ -191,7 +197,13 @@ impl Tunnels for HostTunnels {
 
     async fn block_other_pods(&self) -> Result<(), Error> {
         let ranges: Vec<_> = self.options.network.cluster_cidr.iter().collect();
-        boot::block(&ranges).await
+        boot::block(&ranges).await?;
+        self.store_ranges().await;
+        Ok(())
+    }
+
+    async fn is_blocked_at_boot(&self) -> bool {
+        self.with_files("read", key::required_ranges).await.is_ok_and(|ranges| !ranges.is_empty())
     }
 
     async fn send_probes(&self, probes: &[TunnelProbe]) {

@@ -57,10 +57,18 @@ fn single_node_needs_no_wireguard() {
     assert!(!has_route(), "packets to the pods of the next node would leave in plain text");
     a.shoal(&["config", "set", SETTING, "off"]);
     wait_until("the default route applies", PATIENCE, || same(has_route(), true));
+    wait_until("a boot blocks nothing", PATIENCE, || same(a.data.join("wireguard").exists(), false));
     a.shoal(&["config", "set", SETTING, "wireguard"]);
     wait_until("the range is blocked again", PATIENCE, || same(has_route(), false));
+    wait_until("the ranges are stored", PATIENCE, || same(a.data.join("wireguard/ranges").exists(), true));
     a.local(&["down"]).unwrap();
     assert!(has_route());
+
+    a.local(&["block-ranges"]).unwrap();
+    assert!(!has_route() && a.run("ip", &["route", "get", "10.96.0.10"]).is_err());
+    a.wait_end(PATIENCE);
+    a.up(&[]);
+    wait_until("Services are routed again", PATIENCE, || a.run("ip", &["route", "get", "10.96.0.10"]));
 }
 
 #[test]

@@ -145,8 +145,8 @@ impl TunnelDriver {
                 // New pods must also wait for the routes of the next tunnel.
                 self.has_routed.store(false, Ordering::Relaxed);
                 self.plain.send_replace(PlainRoutes::Withdrawn);
-            } else if !current.is_enabled && is_withdrawn {
-                self.tunnels.route(TunnelStage::Off, None).await?;
+            } else if !current.is_enabled && (is_withdrawn || self.tunnels.is_blocked_at_boot().await) {
+                self.tunnels.remove().await?;
                 self.plain.send_replace(PlainRoutes::Requested);
             }
             if inputs.changed().await.is_err() {

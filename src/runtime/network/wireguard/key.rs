@@ -98,10 +98,7 @@ pub(super) fn load(directory: &Path) -> io::Result<Option<StoredTunnel>> {
 }
 
 pub(super) fn save(directory: &Path, stored: &StoredTunnel) -> io::Result<()> {
-    if !directory.is_dir() {
-        DirBuilder::new().mode(0o700).create(directory)?;
-        File::open(directory.join(".."))?.sync_all()?;
-    }
+    create_directory(directory)?;
     // The stage comes first and goes last: a key without a stage is read as damage.
     replace(directory, STAGE_FILE, &format!("{}\n", stored.stage.name()))?;
     let line = |key: &PrivateKey| format!("{}\n", STANDARD.encode(key.secret));
@@ -111,10 +108,11 @@ pub(super) fn save(directory: &Path, stored: &StoredTunnel) -> io::Result<()> {
 
 pub(super) fn save_ranges(directory: &Path, ranges: &[Cidr]) -> io::Result<()> {
     let lines: Vec<String> = ranges.iter().map(|range| format!("{range}\n")).collect();
-    unless_missing(replace(directory, RANGES_FILE, &lines.concat())).map(drop)
+    create_directory(directory)?;
+    replace(directory, RANGES_FILE, &lines.concat())
 }
 
-/// The stored ranges if the stage is `Require`, as [`load`] reads it, and otherwise none. Writes nothing.
+/// The stored ranges, unless encryption is being turned on or off. A single node has them without a stage.
 pub(super) fn required_ranges(directory: &Path) -> io::Result<Vec<Cidr>> {
     let stage = read(&directory.join(STAGE_FILE))?.and_then(|text| TunnelStage::parse(text.trim()));
     let ranges =
@@ -138,6 +136,14 @@ fn parse(stage: TunnelStage, text: &str) -> Option<StoredTunnel> {
         None => None,
     };
     Some(StoredTunnel { stage, key, next_key, key_created })
+}
+
+fn create_directory(directory: &Path) -> io::Result<()> {
+    if !directory.is_dir() {
+        DirBuilder::new().mode(0o700).create(directory)?;
+        File::open(directory.join(".."))?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Replaces a file atomically and durably, unless it has this content.

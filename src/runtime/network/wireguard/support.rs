@@ -19,11 +19,13 @@ use crate::network::{link, routes};
 pub async fn check_support(bridge: &str, port: u16) -> Result<Implementation, String> {
     let host = link::connect().map_err(|error| error.to_string())?;
     let name = routes::wireguard_name(bridge);
+    // Before the search for the device, which another node's join may create at any time, and which takes the port.
+    let is_taken = is_port_taken(port);
     if let Some(device) = link::find(&host, &name).await.map_err(|error| error.to_string())? {
         return implementation_of(&name, &device);
     }
     let program = choose_program().await?;
-    if is_port_taken(port) {
+    if is_taken {
         return Err(port_conflict(port));
     }
     check_policy_routing(&host, IpVersion::V4, "CONFIG_IP_MULTIPLE_TABLES").await?;
