@@ -14,6 +14,12 @@ fn the_end_of_one_node_leaves_the_others_of_the_machine_alone_and_nothing_of_its
         node.eventually(&["get", "deployment", "web", "-o=jsonpath={.status.readyReplicas}"], |ready| ready == "1");
     }
     let before = others_pod(&other);
+    // Both clusters have the same address for DNS, and each must answer for its own names.
+    for (node, name) in [(&one, "one"), (&other, "other")] {
+        node.kubectl(&["expose", "deployment", "web", "--port=80", "--target-port=8080", "--name", name]);
+        let url = format!("http://{name}/");
+        node.eventually(&["exec", "deploy/web", "--", "http-get", "-T", "2", &url], |page| page.contains("hello"));
+    }
 
     // Another node with a name or addresses that are taken is refused, and says what to change.
     for (settings, word) in [

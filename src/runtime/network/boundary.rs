@@ -9,9 +9,10 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use shoal_node::net::boundary::{Boundary, BoundaryRestrictions, link_local_ranges};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, RwLock};
 
 use super::Cidr;
+use super::link::BRIDGE_GROUP;
 use super::options::NetworkOptions;
 use super::routes::{tunnel_name, wireguard_name};
 use super::services::connection_label;
@@ -23,7 +24,9 @@ use crate::nft::{FAMILIES, NftFamily};
 pub(super) struct BoundaryRules {
     options: NetworkOptions,
     /// `None` before the first write and after a failed one. The table of an earlier process is in force then.
-    applied: Mutex<Option<(Boundary, Option<KeptTable>)>>,
+    applied: Mutex<Option<Boundary>>,
+    /// `None` while nothing is restricted. A repair shares the lock, so that a starting pod does not wait for its listing.
+    table: RwLock<Option<KeptTable>>,
 }
 
 /// The rules of each chain.
@@ -38,30 +41,33 @@ struct Chains {
 impl BoundaryRules {
     /// Changes nothing yet.
     pub fn new(options: &NetworkOptions) -> Self {
-        Self { options: options.clone(), applied: Mutex::default() }
+        Self { options: options.clone(), applied: Mutex::default(), table: RwLock::default() }
     }
 
     /// Writes the difference to the last boundary, in one transaction.
     pub async fn set(&self, boundary: Boundary) -> Result<(), Error> {
         let mut applied = self.applied.lock().await;
-        let (before, table) = match applied.take() {
-            Some((before, table)) if before.restrictions == boundary.restrictions => (before, table),
-            _ => (Boundary::default(), self.new_table(&boundary.restrictions).await?),
-        };
-        if let Some(table) = &table {
+        let before = applied.take().filter(|before| before.restrictions == boundary.restrictions);
+        if before.is_none() {
+            let mut table = self.table.write().await;
+            *table = self.new_table(&boundary.restrictions).await?;
+        }
+        if let Some(table) = &*self.table.read().await {
+            let before = before.unwrap_or_default();
             table.change(&only_in(&before, &boundary), &only_in(&boundary, &before), BTreeMap::new()).await?;
         }
-        *applied = Some((boundary, table));
+        *applied = Some(boundary);
         Ok(())
     }
 
     /// Restores the table if another program has changed it.
     pub async fn repair(&self) -> Result<(), Error> {
-        let mut applied = self.applied.lock().await;
-        let Some((_, Some(table))) = &*applied else { return Ok(()) };
-        let outcome = table.repair().await;
+        let outcome = match &*self.table.read().await {
+            Some(table) => table.repair().await,
+            None => return Ok(()),
+        };
         if outcome.is_err() {
-            *applied = None;
+            *self.applied.lock().await = None;
         }
         if outcome? {
             tracing::warn!("restored the boundary rules of the pod network, which another program had changed");
@@ -103,7 +109,8 @@ impl Chains {
             let tunnel = tunnel_name(&options.bridge, *family);
             let _ = writeln!(self.sources, "    oifname \"{tunnel}\" {unlisted} {ip} saddr {routed} masquerade");
         }
-        let _ = writeln!(self.inbound, "    {ip} daddr @cluster_ips{suffix} {outside} drop");
+        // Another cluster on this host may have the same cluster IPs. The Service rules skip the packets of its pods.
+        let _ = writeln!(self.inbound, "    iifgroup != {BRIDGE_GROUP} {ip} daddr @cluster_ips{suffix} {outside} drop");
         // A network of the host may overlap the pod range. The host's own addresses there stay reachable.
         let _ = writeln!(self.inbound, "    {ip} daddr {cluster} {ip} daddr != {pods} fib daddr type local accept");
         let _ = writeln!(self.inbound, "    {ip} daddr {cluster} {outside} drop");

@@ -19,6 +19,8 @@ use shoal_node::net::routes::{Mac, mac};
 
 /// The pod's interface inside.
 pub(super) const INSIDE: &str = "eth0";
+/// The link group of every node's bridge, by which rules recognize the pods of another node on this host. It is arbitrary.
+pub(super) const BRIDGE_GROUP: u32 = 0x5348;
 const EEXIST: i32 = nix::libc::EEXIST;
 const ENODEV: i32 = nix::libc::ENODEV;
 const EADDRNOTAVAIL: i32 = nix::libc::EADDRNOTAVAIL;
@@ -71,7 +73,7 @@ pub async fn ensure_bridge(host: &Handle, name: &str, pods: IpRanges, mtu: u32) 
     for range in pods.iter() {
         give_address(host, name, index, gateway(range)?, range.prefix()).await?;
     }
-    let mut change = LinkUnspec::new_with_index(index).up();
+    let mut change = LinkUnspec::new_with_index(index).up().append_extra_attribute(LinkAttribute::Group(BRIDGE_GROUP));
     if mtu > 0 {
         change = change.mtu(mtu);
     }

@@ -11,6 +11,7 @@ use shoal_node::net::policies::PROXY_MARK;
 
 use super::ServiceOptions;
 use super::affinity::Affinity;
+use crate::network::link::BRIDGE_GROUP;
 use crate::nft::kept::{Definition, Element};
 use crate::nft::{FAMILIES, NftFamily};
 
@@ -46,6 +47,7 @@ pub fn frame(options: &ServiceOptions) -> String {
     FAMILIES.iter().for_each(|family| leads(&mut text, family, inside(family, options).as_deref(), ""));
     text.push_str("  }\n");
     hook(&mut text, "prerouting", "nat hook prerouting priority dstnat + 2", |text, family| {
+        skip_other_clusters(text, family, options);
         keep_own(text, family, options);
         let _ = writeln!(text, "    {} goto ahead_of_proxy", is_ahead_of_proxy(family));
         // Nor does a service take a port from whoever else listens on the machine.
@@ -146,6 +148,14 @@ fn inside(family: &NftFamily, options: &ServiceOptions) -> Option<String> {
 /// Matches a packet that the built-in proxy would receive, but whose port belongs to a load balancer.
 fn is_ahead_of_proxy(NftFamily { suffix, ip, .. }: &NftFamily) -> String {
     format!("{ip} daddr . meta l4proto . th dport @ahead{suffix} socket mark {PROXY_MARK}")
+}
+
+/// Another cluster on this host may have the same Service range. Its own table translates the packets of its pods.
+fn skip_other_clusters(text: &mut String, family: &NftFamily, options: &ServiceOptions) {
+    if let Some(services) = options.services.of(family.family) {
+        let from_other = format!("iifgroup {BRIDGE_GROUP} iifname != \"{}\"", options.bridge);
+        let _ = writeln!(text, "    {from_other} {} daddr {services} fib daddr type != local return", family.ip);
+    }
 }
 
 /// Keeps node ports from translating packets for the proxy's pool addresses.
