@@ -1,7 +1,6 @@
 //! Keeps the node's rules at the boundary of the pod network: in force before a pod's first packet.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ractor::ActorProcessingErr;
@@ -24,6 +23,8 @@ use shoal_view::ObjectCache;
 const FOLLOWS: Follows = Follows::Resources(&[id::NAMESPACES, id::NODES, id::SERVICES]);
 /// How long a pod waits for the rules before its start fails and is retried.
 const RULES_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a static pod waits for the rules. It then starts without them, because it must not depend on the API.
+const STATIC_POD_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a pod waits for the cache to list it, and the Service rules for the first boundary.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 const CACHE_POLL: Duration = Duration::from_millis(2);
@@ -34,8 +35,6 @@ pub struct BoundaryNetwork {
     network: Arc<dyn PodNetwork>,
     tunnels: Arc<dyn Tunnels>,
     is_routed_by_cloud: bool,
-    /// Whether this process has written the rules.
-    has_begun: AtomicBool,
     applied: AppliedRules,
 }
 
@@ -47,8 +46,7 @@ impl BoundaryNetwork {
         tunnels: Arc<dyn Tunnels>,
         is_routed_by_cloud: bool,
     ) -> Arc<Self> {
-        let applied = AppliedRules::default();
-        Arc::new(Self { cache, network, tunnels, is_routed_by_cloud, has_begun: AtomicBool::new(false), applied })
+        Arc::new(Self { cache, network, tunnels, is_routed_by_cloud, applied: AppliedRules::default() })
     }
 
     /// The child `boundary` of a supervisor.
@@ -69,18 +67,17 @@ impl BoundaryNetwork {
 
     /// Returns when the rules cover a pod that has just been attached.
     pub(super) async fn cover(&self, uid: &str, is_in_api: bool) -> Result<(), Error> {
-        if is_in_api {
-            // A cache that has the pod also has the labels that its namespace had when the pod was created.
-            let listed = async {
-                while self.cache.snapshot().by_uid(uid).is_none() {
-                    sleep(CACHE_POLL).await;
-                }
-            };
-            let _ = timeout(CACHE_TIMEOUT, listed).await;
-        } else if !self.has_begun.load(Ordering::SeqCst) {
-            // A static pod cannot wait for the API.
+        if !is_in_api {
+            let _ = timeout(STATIC_POD_TIMEOUT, self.applied.reached()).await;
             return Ok(());
         }
+        // A cache that has the pod also has the labels that its namespace had when the pod was created.
+        let listed = async {
+            while self.cache.snapshot().by_uid(uid).is_none() {
+                sleep(CACHE_POLL).await;
+            }
+        };
+        let _ = timeout(CACHE_TIMEOUT, listed).await;
         let outcome = timeout(RULES_TIMEOUT, self.applied.reached()).await;
         outcome.map_err(|_| Error::System("the boundary rules of the pod network are not enforced yet".into()))
     }
@@ -118,7 +115,6 @@ impl BoundaryNetwork {
                 tracing::error!(%error, "failed to sync the boundary rules of the pod network");
                 is_behind = true;
             } else {
-                self.has_begun.store(true, Ordering::SeqCst);
                 self.applied.end(turn);
             }
         }
