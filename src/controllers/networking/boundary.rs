@@ -74,21 +74,22 @@ fn adopt_private_ranges(snapshot: &Snapshot, now: Timestamp) -> Result<Plan, Dec
     let is_member = |node: &Object| snapshot.nodes().get(&node.key.name).is_some_and(|entry| entry.has_pod_range());
     let members = || snapshot.list(id::NODES, None).filter(|node| is_member(node));
     let mut plan = Plan::default();
-    let is_incomplete = members().any(|node| survey.sources_of(node).is_none());
-    if is_incomplete && plan.waits((survey.0 + NODE_TIMEOUT).since(now)) {
-        return Ok(plan);
-    }
+    // Each response is admitted at once: the switch to encryption also refuses outside sources, and skips dead nodes.
     let sources = Cidr::apart(members().filter_map(|node| survey.sources_of(node)).flatten());
     if !sources.is_empty() {
         // The leader creates the ConfigMap if it is missing.
         let Some(config_map) = snapshot.get(&settings::key()) else { return Ok(plan) };
         plan.commands = admit(config_map, &sources, snapshot)?;
-        // A node that closed the ranges before it has read the setting would refuse the sources for a while.
-        let digest = boundary::stored_settings(snapshot).digest();
-        let is_behind = members().any(|node| NodeSettingsReport::of(node).is_none_or(|report| report.seen != digest));
-        if !plan.commands.is_empty() || is_behind && plan.waits((survey.0 + 2 * NODE_TIMEOUT).since(now)) {
-            return Ok(plan);
-        }
+    }
+    let is_incomplete = members().any(|node| survey.sources_of(node).is_none());
+    if !plan.commands.is_empty() || is_incomplete && plan.waits((survey.0 + NODE_TIMEOUT).since(now)) {
+        return Ok(plan);
+    }
+    // A node that closed the ranges before it has read the setting would refuse the sources for a while.
+    let digest = boundary::stored_settings(snapshot).digest();
+    let is_behind = members().any(|node| NodeSettingsReport::of(node).is_none_or(|report| report.seen != digest));
+    if !sources.is_empty() && is_behind && plan.waits((survey.0 + 2 * NODE_TIMEOUT).since(now)) {
+        return Ok(plan);
     }
     Ok(Plan::of(vec![ClosedDefault::PrivateRanges.put_in_force()]))
 }
