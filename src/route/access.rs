@@ -28,8 +28,6 @@ pub struct BackendAccess {
     pub grants: BTreeMap<String, BTreeSet<ObjectKey>>,
     /// The Services at each outside address (`None` for a node port), protocol (`true` for UDP) and port.
     pub frontends: BTreeMap<(Option<IpAddr>, bool, u16), Vec<ObjectKey>>,
-    /// The pods behind each protocol and host port.
-    pub host_ports: BTreeMap<(bool, u16), Vec<SocketAddr>>,
     /// The addresses of all nodes.
     pub nodes: BTreeSet<IpAddr>,
     /// The pod ranges of all nodes, sorted.

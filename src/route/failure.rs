@@ -116,10 +116,7 @@ impl BackendFailure {
             BackendFault::InvalidResponse => format!("sends an invalid response on port {port}: {detail}"),
             BackendFault::Closed => format!("closes connections on port {port} without a response: {detail}"),
             BackendFault::NotPermitted => {
-                return format!(
-                    "The proxy does not connect to {detail}: no pod of the namespace {} may",
-                    owner.namespace
-                );
+                return format!("The routes of the namespace {} may not connect to {detail}", owner.namespace);
             }
         };
         format!("The backend Service {} {fault}", owner.service)
@@ -157,7 +154,7 @@ impl BackendFault {
             }
             Self::NotPermitted => {
                 "Allow it in the NetworkPolicies, or have the owner of its Service list this namespace in the annotation \
-                 shoal.dev/allow-routes-from"
+                 shoal.dev/allow-routes-from. For a port of a node, use a Service with an EndpointSlice"
             }
         }
     }

@@ -188,7 +188,9 @@ impl IngressProxy {
         let has_addresses = !to.endpoints.is_empty();
         // The tables are read for each check, because a workload that wakes has new pods.
         to.restrict(Box::new(move |endpoint| {
-            Reach { access: &self.config().access, services: &services(), namespace, protocol }.permits(endpoint)
+            let config = self.config();
+            Reach { access: &config.access, routes: &config.routes, services: &services(), namespace, protocol }
+                .permits(endpoint)
         }));
         if has_addresses && to.endpoints.is_empty() {
             self.failing.count_failure(backend, FailedAttempt::not_permitted(&host.name, host.port));

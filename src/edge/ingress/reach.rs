@@ -1,18 +1,20 @@
 //! Checks a resolved address of an ExternalName backend or an authentication URL against what its namespace may reach.
 //!
-//! The kernel translates the address of a Service or a host port, so the check covers every pod that it may choose.
+//! The kernel translates the address of a Service, so the check covers every pod that it may choose.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use shoal_model::ObjectKey;
 use shoal_node::net::Protocol;
 use shoal_node::net::services::Services;
 use shoal_node::net::services::facts::PortFacts;
 use shoal_route::access::BackendAccess;
+use shoal_route::table::RouteTable;
 
 /// The connections that the proxy opens for the routes of one namespace.
 pub(super) struct Reach<'a> {
     pub access: &'a BackendAccess,
+    pub routes: &'a RouteTable,
     pub services: &'a Services,
     pub namespace: &'a str,
     pub protocol: Protocol,
@@ -29,12 +31,13 @@ impl Reach<'_> {
         let frontends =
             |address| self.access.frontends.get(&(address, is_udp, to.port())).map_or(&[][..], Vec::as_slice);
         let by_address = frontends(Some(to.ip()));
-        let mut by_node_port = frontends(None);
-        let mut by_host_port = self.access.host_ports.get(&(is_udp, to.port())).map_or(&[][..], Vec::as_slice);
-        if !(by_node_port.is_empty() && by_host_port.is_empty() || self.is_node(to.ip())) {
-            (by_node_port, by_host_port) = (&[], &[]);
+        let is_node = self.access.nodes.contains(&to.ip()) || is_local(to.ip());
+        let by_node_port = if is_node { frontends(None) } else { &[] };
+        let is_translated = !(by_address.is_empty() && by_node_port.is_empty());
+        if is_node && !is_translated && self.routes.port(is_udp, to.port(), to.ip()).is_none() {
+            // The proxy reaches its own host over the loopback interface, past a firewall that would stop a pod.
+            return self.access.granted(self.namespace).any(|service| self.has_endpoint(service, to));
         }
-        let is_translated = !(by_address.is_empty() && by_node_port.is_empty() && by_host_port.is_empty());
         // Any Service can list a pod's address in `externalIPs`, which must not replace the check of that pod.
         (is_translated && !self.access.is_pod_address(to.ip()) || self.permits_endpoint(to))
             && by_address.iter().all(|service| {
@@ -44,7 +47,6 @@ impl Reach<'_> {
             && by_node_port
                 .iter()
                 .all(|service| self.permits_service(service, |port| port.node_port == Some(to.port())))
-            && by_host_port.iter().all(|pod| self.permits_endpoint(*pod))
     }
 
     fn permits_service(&self, service: &ObjectKey, is_dialled: impl Fn(&PortFacts) -> bool) -> bool {
@@ -69,14 +71,15 @@ impl Reach<'_> {
     /// Checks an address that the kernel does not translate.
     fn permits_endpoint(&self, to: SocketAddr) -> bool {
         let owner = self.access.pod(to.ip()).map(|pod| &pod.namespace);
-        let lists_it = |service: &ObjectKey| {
-            let ports = self.services.get(service).into_iter().flat_map(|facts| &facts.ports);
-            let ports = ports.filter(|port| port.protocol == self.protocol);
-            let mut endpoints = ports.flat_map(|port| self.services.behind(service, &port.name));
-            endpoints.any(|reached| SocketAddr::new(reached.endpoint.address, reached.port) == to)
-        };
-        self.access.permits(self.namespace, to, self.is_udp())
-            || self.access.granted(self.namespace).filter(|service| Some(&service.namespace) == owner).any(lists_it)
+        let mut of_owner = self.access.granted(self.namespace).filter(|service| Some(&service.namespace) == owner);
+        self.access.permits(self.namespace, to, self.is_udp()) || of_owner.any(|service| self.has_endpoint(service, to))
+    }
+
+    fn has_endpoint(&self, service: &ObjectKey, to: SocketAddr) -> bool {
+        let ports = self.services.get(service).into_iter().flat_map(|facts| &facts.ports);
+        let ports = ports.filter(|port| port.protocol == self.protocol);
+        let mut endpoints = ports.flat_map(|port| self.services.behind(service, &port.name));
+        endpoints.any(|reached| SocketAddr::new(reached.endpoint.address, reached.port) == to)
     }
 
     /// The proxy connects from its node, which `loadBalancerSourceRanges` may admit although it admits no pod.
@@ -92,12 +95,16 @@ impl Reach<'_> {
         *service.namespace == *self.namespace || self.access.granted(self.namespace).any(|granted| granted == service)
     }
 
-    /// This node also has addresses that its Node object does not list. Only those can be bound.
-    fn is_node(&self, address: IpAddr) -> bool {
-        self.access.nodes.contains(&address) || UdpSocket::bind((address, 0)).is_ok()
-    }
-
     fn is_udp(&self) -> bool {
         self.protocol == Protocol::Udp
     }
+}
+
+/// Whether this host has `address`, which its Node object need not list. No packet is sent.
+fn is_local(address: IpAddr) -> bool {
+    // With `ip_nonlocal_bind`, every address can be bound. IPv4 then finds no route from a foreign address. IPv6 does,
+    // but selects the destination as the source only if it is local.
+    let source = if address.is_ipv4() { address } else { Ipv6Addr::UNSPECIFIED.into() };
+    let connect = |socket: UdpSocket| socket.connect((address, 1)).and_then(|()| socket.local_addr());
+    UdpSocket::bind((source, 0)).and_then(connect).is_ok_and(|local| local.ip() == address)
 }

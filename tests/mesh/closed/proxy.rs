@@ -49,6 +49,8 @@ fn proxy_defaults_hold_on_a_worker_and_spare_the_routes_of_an_upgrade() {
     expect("POST", "site", "308");
     expect("GET", "name", "200");
     expect("GET", "auth", "302");
+    publish("node", &worker.ip.to_string());
+    expect("GET", "node", "403");
 
     node.apply(ONLY_PROXY);
     expect("GET", "name", "403");

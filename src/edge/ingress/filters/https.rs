@@ -13,6 +13,7 @@ use shoal_world::clock::{Clock as _, SystemClock};
 
 /// The start of the path of an HTTP-01 challenge (RFC 8555, section 8.3).
 pub(in crate::ingress) const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+const SCHEME_HEADERS: [&str; 2] = ["x-forwarded-proto", "cloudfront-forwarded-proto"];
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
@@ -70,18 +71,21 @@ impl IngressProxy {
     }
 }
 
-/// Whether a peer states that its own client uses HTTPS. A CDN that fetches by HTTP would loop if it were redirected.
+/// Whether the client of a peer may use HTTPS. A CDN that fetches by HTTP would loop if it were redirected.
 ///
 /// The peer need not be trusted: a false statement only lets it keep the plain connection that it has chosen.
 pub(in crate::ingress) fn claims_https(headers: &HeaderMap) -> bool {
     let is_https =
         |pair: &[u8]| [&b"proto=https"[..], b"proto=\"https\""].iter().any(|it| pair.eq_ignore_ascii_case(it));
+    let has_scheme = || SCHEME_HEADERS.iter().any(|name| headers.contains_key(*name));
     headers.iter().any(|(name, value)| match name.as_str() {
-        "x-forwarded-proto" | "cloudfront-forwarded-proto" => fields::lists(value, "https"),
+        name if SCHEME_HEADERS.contains(&name) => fields::lists(value, "https"),
         "forwarded" => {
             let pairs = fields::elements(value).flat_map(|element| element.split(|byte| *byte == b';'));
             pairs.map(<[u8]>::trim_ascii).any(is_https)
         }
+        // Some CDNs send no scheme unless they are configured to. These headers identify them (RFC 8586, CloudFront).
+        "cdn-loop" | "x-amz-cf-id" => !has_scheme(),
         _ => false,
     })
 }

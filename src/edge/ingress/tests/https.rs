@@ -21,6 +21,10 @@ const REDIRECT: &str = "308 https://a.test/a?b";
 
 /// Serves `a.test` with a `tls` entry. The backend asks for a password at `/private`.
 async fn start(annotations: &[(&str, &str)], certificate: Option<(&str, i32, i32)>) -> Site {
+    start_with_rule("a.test", annotations, certificate).await
+}
+
+async fn start_with_rule(host: &str, annotations: &[(&str, &str)], certificate: Option<(&str, i32, i32)>) -> Site {
     let endpoint = server(|request| async move {
         let status = if request.uri().path() == "/private" { 401 } else { 200 };
         http::Response::builder().status(status).header("www-authenticate", "Basic realm=x")
@@ -32,8 +36,9 @@ async fn start(annotations: &[(&str, &str)], certificate: Option<(&str, i32, i32
     put(&mut snapshot, id::SERVICES, "shop", "web", json!({ "spec": { "ports": [port] } }));
     let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
     let rules =
-        json!([{ "host": "a.test", "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } }]);
-    let spec = json!({ "ingressClassName": "own", "rules": rules, "tls": [{ "secretName": "tls" }] });
+        json!([{ "host": host, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } }]);
+    let tls = json!([{ "hosts": ["a.test"], "secretName": "tls" }]);
+    let spec = json!({ "ingressClassName": "own", "rules": rules, "tls": tls });
     let annotations: Value = annotations.iter().copied().collect();
     put(
         &mut snapshot,
@@ -81,13 +86,26 @@ async fn https_redirect_needs_a_valid_certificate() {
 }
 
 #[tokio::test]
+async fn https_redirect_covers_a_host_that_a_pattern_serves() {
+    shoal_world::test_clock::exclude_stalls();
+    for pattern in ["", "*.test"] {
+        for (certificate, expected) in [(VALID, REDIRECT), (None, "200 -")] {
+            check(&start_with_rule(pattern, &[], certificate).await, &[("GET /a?b", &[], expected)]).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn https_redirect_spares_challenges_cdns_and_exempt_requests() {
     shoal_world::test_clock::exclude_stalls();
-    let rows: [(_, &[_], _); 4] = [
+    let rows: [(_, &[_], _); 7] = [
         ("GET /.well-known/acme-challenge/x", &[], "200 -"),
         ("GET /a?b", &[("x-forwarded-proto", "https")], "200 -"),
         ("GET /a?b", &[("forwarded", "for=192.0.2.1; proto=https")], "200 -"),
         ("GET /a?b", &[("x-forwarded-proto", "http")], REDIRECT),
+        ("GET /a?b", &[("x-amz-cf-id", "a")], "200 -"),
+        ("GET /a?b", &[("cdn-loop", "a")], "200 -"),
+        ("GET /a?b", &[("cdn-loop", "a"), ("x-forwarded-proto", "http")], REDIRECT),
     ];
     check(&start(&[], VALID).await, &rows).await;
     let rows: [(_, &[_], _); 4] = [

@@ -9,16 +9,12 @@ use shoal_node::net::Protocol;
 use shoal_plan::Snapshot;
 use shoal_plan::net::ingress::reach::{ALLOW_ROUTES_FROM, backend_access};
 use shoal_plan::net::services::Services;
+use shoal_route::hosts::HostMap;
+use shoal_route::table::{PortKey, PortMode, RouteTable};
 
-/// The pod of `shop`, and its cluster IP, node port, load balancer address and host port.
-const PATHS: [&str; 6] = [
-    "10.244.0.5:8080",
-    "[::ffff:10.244.0.5]:8080",
-    "10.96.0.5:80",
-    "192.0.2.1:30080",
-    "192.0.2.50:80",
-    "192.0.2.1:8081",
-];
+/// The pod of `shop`, and its cluster IP, node port and load balancer address.
+const PATHS: [&str; 5] =
+    ["10.244.0.5:8080", "[::ffff:10.244.0.5]:8080", "10.96.0.5:80", "192.0.2.1:30080", "192.0.2.50:80"];
 const OUTSIDE: &str = "198.51.100.1:30080";
 
 fn put_service(snapshot: &mut Snapshot, annotations: &Value, ranges: &[&str]) {
@@ -64,7 +60,10 @@ fn isolate(snapshot: &mut Snapshot, rule: &Value) {
 fn permits(snapshot: &Snapshot, namespace: &str, address: &str) -> bool {
     let access = backend_access(snapshot, &[namespace.into()].into());
     let services = snapshot.projection::<Services>();
-    Reach { access: &access, services: &services, namespace, protocol: Protocol::Tcp }.permits(address.parse().unwrap())
+    let mut routes = RouteTable::default();
+    routes.ports.insert(PortKey { is_udp: false, number: 443, address: None }, PortMode::Tls(HostMap::default()));
+    Reach { access: &access, routes: &routes, services: &services, namespace, protocol: Protocol::Tcp }
+        .permits(address.parse().unwrap())
 }
 
 fn from(namespace: &str) -> Value {
@@ -87,7 +86,7 @@ fn reach_follows_the_ingress_rules_at_every_address_of_a_pod() {
     ] {
         let mut snapshot = cluster();
         isolate(&mut snapshot, &rule);
-        assert_eq!(PATHS.map(|path| permits(&snapshot, "blog", path)), [expected; 6], "{rule}");
+        assert_eq!(PATHS.map(|path| permits(&snapshot, "blog", path)), [expected; 5], "{rule}");
         assert!(PATHS.iter().all(|path| permits(&snapshot, "shop", path)), "{rule}");
         assert!(permits(&snapshot, "blog", OUTSIDE));
         assert!(!permits(&snapshot, "blog", "10.244.0.6:8080"), "a pod that has not reported its address");
@@ -108,7 +107,7 @@ fn reach_follows_the_egress_rules_that_no_pod_can_avoid() {
         let mut snapshot = cluster();
         let spec = json!({ "podSelector": selector, "policyTypes": ["Egress"], "egress": rules });
         put(&mut snapshot, id::NETWORK_POLICIES, "blog", "out", json!({ "spec": spec }));
-        assert_eq!(PATHS.map(|path| permits(&snapshot, "blog", path)), [to_pod; 6], "{rules}");
+        assert_eq!(PATHS.map(|path| permits(&snapshot, "blog", path)), [to_pod; 5], "{rules}");
         assert_eq!(permits(&snapshot, "blog", OUTSIDE), to_outside, "{rules}");
     }
 }
@@ -122,7 +121,7 @@ fn reach_is_granted_only_by_the_owner_of_the_target() {
         let own = json!({ "metadata": { "annotations": { ALLOW_ROUTES_FROM: "*" } }, "spec": spec });
         put(&mut snapshot, id::SERVICES, "blog", "claim", own);
         put_service(&mut snapshot, &json!({ ALLOW_ROUTES_FROM: namespaces }), &[]);
-        assert_eq!(PATHS.map(|path| permits(&snapshot, "blog", path)), [expected; 6], "{namespaces}");
+        assert_eq!(PATHS.map(|path| permits(&snapshot, "blog", path)), [expected; 5], "{namespaces}");
         assert!(!permits(&snapshot, "blog", "10.244.0.5:9090"), "a port that the Service does not have");
     }
 }
@@ -134,4 +133,25 @@ fn reach_obeys_the_source_ranges_of_a_load_balancer() {
         put_service(&mut snapshot, &json!({}), &[range]);
         assert_eq!(permits(&snapshot, "blog", "192.0.2.50:80"), expected);
     }
+}
+
+#[test]
+fn reach_excludes_the_own_ports_of_a_node() {
+    let mut snapshot = cluster();
+    // A daemon, a host port, the bridge, and an address that the Node does not list.
+    for address in ["192.0.2.1:9100", "192.0.2.1:8081", "10.244.0.1:9100", "127.0.0.1:9100"] {
+        assert!(!permits(&snapshot, "blog", address), "{address}");
+    }
+    assert!(permits(&snapshot, "blog", "192.0.2.1:443"), "the proxy");
+    let service = json!({
+        "metadata": { "annotations": { ALLOW_ROUTES_FROM: "blog" } },
+        "spec": { "clusterIP": "None", "ports": [{ "port": 9100 }] },
+    });
+    put(&mut snapshot, id::SERVICES, "shop", "daemon", service);
+    let slice = json!({
+        "metadata": { "labels": { "kubernetes.io/service-name": "daemon" } },
+        "addressType": "IPv4", "ports": [{ "port": 9100 }], "endpoints": [{ "addresses": ["192.0.2.1"] }],
+    });
+    put(&mut snapshot, id::ENDPOINT_SLICES, "shop", "daemon", slice);
+    assert!(permits(&snapshot, "blog", "192.0.2.1:9100"));
 }

@@ -13,10 +13,16 @@ use shoal_route::rule::RouteRule;
 /// Ingresses by namespace and name.
 pub(super) type IngressesByName<'a> = BTreeMap<(&'a str, &'a str), &'a ParsedIngress>;
 
-/// Adds the default redirect to the rules of a host. `port` is the HTTPS port.
-pub(super) fn prefer_https(host: &mut HostRoutes, ingresses: &IngressesByName<'_>, port: u16) {
+/// Adds the default redirect to those rules of a host whose Ingress `is_eligible`. `port` is the HTTPS port.
+pub(super) fn prefer_https(
+    host: &mut HostRoutes,
+    ingresses: &IngressesByName<'_>,
+    is_eligible: impl Fn(&ParsedIngress) -> bool,
+    port: u16,
+) {
     for rule in host.rules.iter_mut().chain(host.plain_rules.iter_mut().flatten()) {
-        let ingress = ingresses.get(&(&*rule.owner.namespace, &*rule.owner.ingress));
+        let ingress = ingresses.get(&(&*rule.owner.namespace, &*rule.owner.ingress)).copied();
+        let ingress = ingress.filter(|ingress| is_eligible(ingress));
         if let Some(preference) = ingress.and_then(|ingress| preference(rule, ingress, host.has_tls, port)) {
             let at = usize::from(matches!(rule.filters.first(), Some(RouteFilter::Variables(_))));
             rule.filters.insert(at, RouteFilter::PreferHttps(preference));

@@ -4,10 +4,9 @@
 //! `podSelector` is, and egress is limited only if a policy selects all pods of the namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -15,7 +14,7 @@ use super::annotations::values;
 use super::upgrade::admitted_backends;
 use crate::cluster::worker_scope::gateway::REFERENCE_GRANTS;
 use crate::net::Protocol;
-use crate::net::policies::peers::{PeerPod, PodDirectory, PodTraits};
+use crate::net::policies::peers::{PodDirectory, PodTraits};
 use crate::net::policies::proxy::source_addresses;
 use crate::net::services::Services;
 use crate::{Snapshot, select};
@@ -70,7 +69,7 @@ pub fn backend_access(snapshot: &Snapshot, users: &BTreeSet<Arc<str>>) -> Backen
     builder.read_ingress_rules();
     users.iter().for_each(|namespace| builder.read_egress_rules(namespace));
     builder.read_pods();
-    BackendAccess { host_ports: host_ports(snapshot), ..builder.access }
+    builder.access
 }
 
 impl AccessBuilder<'_> {
@@ -244,25 +243,6 @@ fn frontends(services: &Services) -> BTreeMap<(Option<IpAddr>, bool, u16), Vec<O
         }
     }
     frontends
-}
-
-/// A worker has only its own pods. That suffices, because another node's host port sees no identity of the proxy.
-fn host_ports(snapshot: &Snapshot) -> BTreeMap<(bool, u16), Vec<SocketAddr>> {
-    let mut host_ports: BTreeMap<_, Vec<SocketAddr>> = BTreeMap::new();
-    let objects = snapshot.list(id::PODS, None).filter(|object| object.mentions("hostPort"));
-    for pod in objects.filter_map(|object| object.view::<Pod>().ok()) {
-        let Some((spec, peer)) = pod.spec.as_ref().zip(PeerPod::of(&pod)) else { continue };
-        let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-        for port in containers.flat_map(|container| container.ports.iter().flatten()) {
-            let address = port.host_ip.as_ref().and_then(|address| address.parse::<IpAddr>().ok());
-            let number = port.host_port.and_then(|number| u16::try_from(number).ok());
-            let number = number.filter(|_| !address.is_some_and(|address| address.is_loopback()));
-            let Some((number, target)) = number.zip(u16::try_from(port.container_port).ok()) else { continue };
-            let pods = host_ports.entry((port.protocol.as_deref() == Some("UDP"), number)).or_default();
-            pods.extend(peer.addresses().map(|address| SocketAddr::new(address, target)));
-        }
-    }
-    host_ports
 }
 
 /// The API server sets the default of `policyTypes`.

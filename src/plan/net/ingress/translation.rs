@@ -252,9 +252,11 @@ fn add_https_redirects(
     let entries = claims.iter().map(|claim| ((claim.namespace(), &*claim.ingress.key.name), claim.ingress));
     let ingresses: IngressesByName<'_> = entries.collect_tree();
     for (name, host) in hosts {
-        if host.has_tls || settings.default_certificate.is_some() && lookup(certificates, name).is_none() {
-            prefer_https(host, &ingresses, settings.https_port);
-        }
+        let has_certificate =
+            host.has_tls || settings.default_certificate.is_some() && lookup(certificates, name).is_none();
+        // The rules of a pattern also serve the hosts that only a `tls` entry of their Ingress names.
+        let is_pattern = name.is_empty() || name.starts_with('*');
+        prefer_https(host, &ingresses, |ingress| has_certificate || is_pattern && ingress.has_tls, settings.https_port);
     }
 }
 
