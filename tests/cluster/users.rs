@@ -38,7 +38,7 @@ fn a_user_has_a_certificate_of_her_own_and_the_rights_that_her_group_is_given() 
 
 /// Has a request of node `far` approved; its key, and the status that its signer gives it.
 fn approved(node: &Node, name: &str, signer: &str, usage: &str, names: &[&str]) -> (String, Value) {
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     let mut params = rcgen::CertificateParams::new(names).expect("names");
     params.distinguished_name.push(rcgen::DnType::CommonName, "system:node:far");

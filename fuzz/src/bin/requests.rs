@@ -75,7 +75,7 @@ fn blob_header_seed() -> Vec<u8> {
 }
 
 fn signing_request() -> Vec<u8> {
-    let key = rcgen::KeyPair::generate().expect("a key is generated");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key is generated");
     rcgen::CertificateParams::default().serialize_request(&key).expect("the request is signed").der().to_vec()
 }
 

@@ -78,7 +78,8 @@ impl SharedAccount {
     async fn key(&self) -> Result<(Revision, PrivatePkcs8KeyDer<'static>), AccountError> {
         let read = || self.term.host.registry.store().get(&stored::account_secret());
         if read().is_none() {
-            let key = rcgen::KeyPair::generate().map_err(|error| AccountError::CreateKey(error.to_string()))?;
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(|error| AccountError::CreateKey(error.to_string()))?;
             let create = stored::create_account_key(&PrivateKeyPem(key.serialize_pem()));
             self.term.execute(NAME, create).await.map_err(|status| AccountError::CreateKey(status.message.clone()))?;
         }

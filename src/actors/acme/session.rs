@@ -84,7 +84,7 @@ impl<'a> Session<'a> {
         let account = self.account.get().await?;
         match request {
             AcmeRequest::Place { hosts, is_replacement } => {
-                let key = PrivateKeyPem(KeyPair::generate()?.serialize_pem());
+                let key = PrivateKeyPem(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem());
                 let identifiers: Vec<_> = hosts.iter().cloned().map(Identifier::Dns).collect();
                 let mut order = NewOrder::new(&identifiers);
                 if let Some(current) = self.certificate_id().filter(|_| *is_replacement) {
@@ -319,7 +319,10 @@ mod tests {
 
     #[test]
     fn acme_certificate_must_have_the_ordered_key_and_hosts() {
-        let keys = [KeyPair::generate().unwrap(), KeyPair::generate().unwrap()];
+        let keys = [
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        ];
         let key = PrivateKeyPem(keys[0].serialize_pem());
         let order = Order { hosts: ["a.test".into()].into(), key, ..Order::default() };
         for (host, key, is_valid) in

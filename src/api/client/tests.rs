@@ -42,13 +42,13 @@ impl TestCa {
     fn new() -> Self {
         let mut params = CertificateParams::new([NAME.to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let own = (params.self_signed(&key).unwrap().pem(), key.serialize_pem());
         Self { own, issuer: Issuer::new(params, key) }
     }
 
     fn issue(&self, name: &str) -> Pem {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = CertificateParams::new([name.to_owned()]).unwrap().signed_by(&key, &self.issuer).unwrap();
         (certificate.pem(), key.serialize_pem())
     }

@@ -90,7 +90,8 @@ fn ingress(namespace: &str, name: &str) -> Value {
 fn tls_secret(host: &str, last_year: i32) -> Value {
     let mut parameters = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
     parameters.not_after = rcgen::date_time_ymd(last_year, 1, 1);
-    let chain = parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem();
+    let chain =
+        parameters.self_signed(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().pem();
     json!({ "kind": "Secret", "metadata": { "name": "tls" }, "data": { "tls.crt": STANDARD.encode(chain) } })
 }
 

@@ -58,8 +58,9 @@ pub fn certified(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, CertificateEr
 
 /// One that only says that there is none.
 pub fn fallback() -> Option<Arc<CertifiedKey>> {
-    let made = rcgen::generate_simple_self_signed(["ingress.invalid".to_owned()]).ok()?;
-    certified(made.cert.pem().as_bytes(), made.signing_key.serialize_pem().as_bytes()).map(Arc::new).ok()
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
+    let cert = rcgen::CertificateParams::new(["ingress.invalid".to_owned()]).ok()?.self_signed(&key).ok()?;
+    certified(cert.pem().as_bytes(), key.serialize_pem().as_bytes()).map(Arc::new).ok()
 }
 
 /// The response to a TLS-ALPN-01 challenge (RFC 8737).
@@ -67,7 +68,7 @@ pub fn for_challenge(host: &str, key_authorization: &str) -> Option<Arc<Certifie
     let digest = ring::digest::digest(&ring::digest::SHA256, key_authorization.as_bytes());
     let mut parameters = rcgen::CertificateParams::new([host.to_owned()]).ok()?;
     parameters.custom_extensions.push(rcgen::CustomExtension::new_acme_identifier(digest.as_ref()));
-    let key = rcgen::KeyPair::generate().ok()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     certified(parameters.self_signed(&key).ok()?.pem().as_bytes(), key.serialize_pem().as_bytes()).map(Arc::new).ok()
 }
 

@@ -16,7 +16,7 @@ const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// A new key and a signing request for it: key and request, both PEM. The key stays where it was made. What the
 /// certificate says is for whoever signs to know; the request says nothing.
 pub fn request() -> Result<(String, String), Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     Ok((key.serialize_pem(), params.serialize_request(&key)?.pem()?))
@@ -24,7 +24,7 @@ pub fn request() -> Result<(String, String), Error> {
 
 /// The same for a client: the request says who it is, and in which group.
 pub fn request_as(user: &str, group: &str) -> Result<(String, String), Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished(&Leaf::client(user, group));
     Ok((key.serialize_pem(), params.serialize_request(&key)?.pem()?))
@@ -33,7 +33,7 @@ pub fn request_as(user: &str, group: &str) -> Result<(String, String), Error> {
 /// The same for a user in any number of groups.
 pub fn request_in_groups(user: &str, groups: &[String]) -> Result<(String, String), SignError> {
     let leaf = Leaf::user(user, groups)?;
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let signer = GroupSigner { key: &key, placeholders: leaf.more_groups.len() };
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished(&leaf);

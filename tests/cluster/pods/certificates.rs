@@ -89,7 +89,8 @@ fn make_due(node: &Node, uid: &str, source: &str) {
 fn authority() -> Authority {
     let mut parameters = CertificateParams::default();
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(parameters, KeyPair::generate().expect("a key")).expect("a CA")
+    CertifiedIssuer::self_signed(parameters, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
+        .expect("a CA")
 }
 
 fn publish(node: &Node, name: &str, authority: &Authority) {

@@ -48,7 +48,7 @@ pub fn tls_seeds() -> Vec<Vec<u8>> {
 
 /// The unencrypted messages of a TLS 1.2 client: ClientHello, ClientKeyExchange and ChangeCipherSpec.
 pub fn handshake_seed() -> Vec<u8> {
-    let key = rcgen::KeyPair::generate().expect("a P-256 key is generated");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a P-256 key is generated");
     let parts: [&[u8]; 4] =
         [CLIENT_HELLO, b"\x16\x03\x03\0\x46\x10\0\0\x42\x41", key.public_key_raw(), b"\x14\x03\x03\0\x01\x01"];
     parts.concat()

@@ -172,7 +172,7 @@ pub async fn report(cluster: &Cluster, bytes: &[u8]) -> Outcome {
 
 /// A valid request for a new key.
 pub fn signing_request() -> Vec<u8> {
-    let key = rcgen::KeyPair::generate().expect("a key is generated");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key is generated");
     rcgen::CertificateParams::default().serialize_request(&key).expect("the request is signed").der().to_vec()
 }
 

@@ -53,7 +53,7 @@ async fn start_with_rule(host: &str, annotations: &[(&str, &str)], certificate: 
         let mut parameters = CertificateParams::new([name.to_owned()]).unwrap();
         parameters.not_before = date_time_ymd(first_year, 1, 1);
         parameters.not_after = date_time_ymd(last_year, 1, 1);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let chain = parameters.self_signed(&key).unwrap().pem();
         add_secret(
             &mut config,

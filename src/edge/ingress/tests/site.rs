@@ -57,7 +57,8 @@ impl Site {
 
 impl Authority {
     pub fn new(name: &str) -> Self {
-        let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let (mut parameters, key) =
+            (CertificateParams::default(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         parameters.distinguished_name.push(DnType::CommonName, name);
         Self { pem: parameters.self_signed(&key).unwrap().pem(), issuer: Issuer::new(parameters, key) }
@@ -65,7 +66,10 @@ impl Authority {
 
     /// A certificate and its key in PEM.
     pub fn issue(&self, name: &str, common_name: &str) -> [String; 2] {
-        let (mut parameters, key) = (CertificateParams::new([name.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+        let (mut parameters, key) = (
+            CertificateParams::new([name.to_owned()]).unwrap(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         parameters.distinguished_name.push(DnType::CommonName, common_name);
         [parameters.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem()]
     }

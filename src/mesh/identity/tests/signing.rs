@@ -29,7 +29,7 @@ fn a_nodes_certificate_names_the_node_and_shows_the_authority_behind_it() {
 
 #[test]
 fn of_a_request_only_the_key_counts() {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name.push(rcgen::DnType::CommonName, "kubernetes-admin");
     params.distinguished_name.push(rcgen::DnType::OrganizationName, "system:masters");
@@ -45,7 +45,7 @@ fn only_a_node_that_has_the_authoritys_key_shows_that_it_votes() {
     let founder = founded(one.path(), NOW);
     assert!(founder.certificate().unwrap().votes());
     // Another may ask for it as it likes.
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = rcgen::CertificateParams::default();
     params.distinguished_name.push(rcgen::DnType::OrganizationalUnitName, issue::VOTER_UNIT);
     let csr = params.serialize_request(&key).unwrap().pem().unwrap();
@@ -70,7 +70,7 @@ fn only_a_node_that_has_the_authoritys_key_shows_that_it_votes() {
 
 /// Whether a node gets a certificate by asking for the API's name.
 fn a_request_for_a_name_is_signed() -> bool {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = rcgen::CertificateParams::new([SERVER_NAME.to_owned()]).unwrap();
     match sign(&authority(), &params.serialize_request(&key).unwrap().pem().unwrap()) {
         Ok(_) => true,

@@ -133,7 +133,7 @@ fn ask(strays: bool) -> Option<(String, String)> {
     if !strays {
         return request().ok();
     }
-    let key = KeyPair::generate().ok()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let params = CertificateParams::new(["n0".to_owned(), "somebody".to_owned()]).ok()?;
     Some((key.serialize_pem(), params.serialize_request(&key).ok()?.pem().ok()?))
 }

@@ -67,7 +67,7 @@ async fn trust_bundle_of_a_signer_needs_the_verb_attest() {
     parameters.serial_number = Some(0.into());
     parameters.not_before = date_time_ymd(1, 1, 1);
     parameters.not_after = parameters.not_before;
-    let ca = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+    let ca = parameters.self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()).unwrap().pem();
     let bundle =
         |name, signer| json!({ "metadata": { "name": name }, "spec": { "signerName": signer, "trustBundle": ca } });
     let attester = grant(&api, "attester", "attest").await;
@@ -149,7 +149,11 @@ async fn pod_certificate_must_come_from_its_signer_and_match_the_request() {
     shifted["status"]["notAfter"] = "2027-01-01T02:00:00Z".into();
     for (identity, body, reason) in [
         (&other, status(&key, [0, 30, 60]), "is not permitted to"),
-        (&signer, status(&KeyPair::generate().unwrap(), [0, 30, 60]), "not issued to the requested public key"),
+        (
+            &signer,
+            status(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), [0, 30, 60]),
+            "not issued to the requested public key",
+        ),
         (&signer, status(&key, [5, 30, 65]), "within 5 minutes"),
         (&signer, status(&key, [0, 30, 59]), "1 hour"),
         (&signer, status(&key, [0, 30, 1441]), "spec.maxExpirationSeconds (86400)"),

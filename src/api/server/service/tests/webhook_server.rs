@@ -57,7 +57,7 @@ impl WebhookServer {
     }
 
     fn serve(listener: TcpListener, handler: Arc<Handler>) -> Self {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let names = ["127.0.0.1".to_owned(), "hook.default.svc".to_owned()];
         let certificate = rcgen::CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
         #[expect(deprecated, reason = "ring has no post-quantum key exchange")]

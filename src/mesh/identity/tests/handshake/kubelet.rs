@@ -22,7 +22,8 @@ fn ask(
     names: &[SanType],
     sign: impl Fn(&KubeletRequest<'_>) -> Result<String, SignError>,
 ) -> Result<Credential, String> {
-    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    let (key, mut params) =
+        (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), CertificateParams::default());
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, user);
     params.distinguished_name.push(DnType::OrganizationName, group);

@@ -45,7 +45,7 @@ impl WardleServer {
     pub async fn start(front_proxy_ca: &str) -> Self {
         #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate =
             rcgen::CertificateParams::new(["wardle.default.svc".to_owned()]).unwrap().self_signed(&key).unwrap();
         let mut roots = rustls::RootCertStore::empty();
