@@ -140,7 +140,7 @@ pub struct SigningAuthority {
 impl SigningAuthority {
     /// A new one.
     pub fn generate(now: Timestamp) -> Result<Self, Error> {
-        Self::sign_itself(&KeyPair::generate()?, now)
+        Self::sign_itself(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, now)
     }
 
     /// One for a key that is there already (PEM).
@@ -275,7 +275,7 @@ impl SigningAuthority {
     }
 
     fn issue(&self, leaf: &Leaf, lifetime: Duration, now: Timestamp) -> Result<Credential, SignError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         Ok(Credential { certificate_pem: self.sign(leaf, &key, lifetime, now)?, key_pem: key.serialize_pem() })
     }
 
