@@ -31,6 +31,7 @@ fn pushed_image_of_a_namespace_user_runs_on_a_worker_that_joins_later() {
 
     let worker = Machine::worker(&segment, "n1", "embedded", &api);
     let shared = segment.dir().join("shared");
+    api.kubectl(&["label", "namespace", "default", "pod-security.kubernetes.io/enforce=privileged"]);
     api.apply(&reporting_pod(&shared, &first));
     let has_run = |versions: &str| {
         let read = || fs::read_to_string(shared.join("runs")).unwrap_or_default();
