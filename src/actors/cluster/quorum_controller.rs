@@ -30,6 +30,7 @@ use shoal_mesh::identity::HeldKeys;
 use shoal_mesh::member::{GossipRole, Life, View};
 use shoal_model::{CollectTree as _, Epoch, NodeId, ObjectKey};
 use shoal_plan::Command;
+use shoal_plan::cluster::defaults;
 use shoal_plan::cluster::fencing;
 use shoal_plan::cluster::node_order::NodeOrder;
 use shoal_plan::cluster::placement::{self, ControlNode, Move, Placed};
@@ -361,7 +362,9 @@ impl QuorumController {
         if self.cache.snapshot().get(&home).is_some() {
             return Ok(());
         }
-        let body = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": placement::NAMESPACE } });
+        // Without the labels, the cluster would count as upgraded, and exempt what exists.
+        let metadata = json!({ "name": placement::NAMESPACE, "labels": defaults::initial_labels() });
+        let body = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
         self.cluster_config.execute(Command::Create { resource: id::NAMESPACES, namespace: String::new(), body }).await
     }
 }
