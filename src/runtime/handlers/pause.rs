@@ -38,7 +38,7 @@ pub fn write_bundle(directory: &Path, pod: &PodRuntimeSpec, pod_cgroup: &Path, b
     let mut mounts = vec![json!({ "type": "proc", "source": "proc", "destination": "/proc" })];
     mounts.push(json!({ "type": "tmpfs", "source": "tmpfs", "destination": "/dev" }));
     mounts.push(bind(binary, Path::new("/shoal")));
-    mounts.extend(toolbox::libraries(binary)?.iter().map(|library| bind(library, library)));
+    mounts.extend(toolbox::library_paths(binary)?.iter().map(|(library, path)| bind(library, path)));
     let mut namespaces = vec![json!({ "type": "mount" }), json!({ "type": "pid" })];
     for (kind, path) in [("network", &pod.network_namespace), ("ipc", &pod.ipc_namespace), ("uts", &pod.uts_namespace)]
     {

@@ -103,8 +103,8 @@ fn layer(binary: &Path, programs: &[String]) -> io::Result<Blob> {
         header.set_entry_type(tar::EntryType::Symlink);
         layer.tail.append_link(&mut header, format!("bin/{name}"), "shoal")?;
     }
-    for library in libraries(binary)? {
-        let name = library.strip_prefix("/").unwrap_or(&library).to_owned();
+    for (library, path) in library_paths(binary)? {
+        let name = path.strip_prefix("/").unwrap_or(&path).to_owned();
         let file = File::open(&library)?;
         let size = file.metadata()?.len();
         layer.append_file(&name.to_string_lossy(), file, size)?;
@@ -135,6 +135,20 @@ pub fn libraries(binary: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let paths = maps.lines().filter_map(|line| line.split_whitespace().nth(5)).filter(|path| path.contains(".so"));
     found.extend(paths.map(PathBuf::from));
     Ok(found)
+}
+
+/// Each of [`libraries`] with its path in a container, which has no `ld.so.cache`. A library that the host finds only
+/// through that cache, such as one in `/opt`, is also put beside the C library.
+pub fn library_paths(binary: &Path) -> io::Result<Vec<(PathBuf, PathBuf)>> {
+    let libraries = libraries(binary)?;
+    let libc = libraries.iter().find(|library| library.ends_with("libc.so.6"));
+    let mut paths = Vec::new();
+    for library in &libraries {
+        let beside_libc = libc.zip(library.file_name()).map(|(libc, name)| libc.with_file_name(name));
+        paths.push((library.clone(), library.clone()));
+        paths.extend(beside_libc.filter(|path| !libraries.contains(path)).map(|path| (library.clone(), path)));
+    }
+    Ok(paths)
 }
 
 /// A program header of an ELF file (`elf(5)`).
