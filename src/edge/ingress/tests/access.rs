@@ -44,6 +44,7 @@ async fn get(version: Version, path: &str) -> Response<()> {
         stream.finish().await.unwrap();
         return stream.recv_response().await.unwrap();
     }
+    let head = if version == Version::HTTP_11 { head.header("host", "shop.test") } else { head };
     let (stream, request) = (TokioIo::new(TcpStream::connect(plain).await.unwrap()), head.body(Empty::<Bytes>::new()));
     if version == Version::HTTP_2 {
         let (mut client, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
