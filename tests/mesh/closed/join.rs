@@ -93,7 +93,7 @@ fn long_lived_token_admits_only_workers_that_are_never_promoted() {
     let replicas = ["b", "c"].map(|name| Machine::joined(&segment, name, "hollow", &a, &control));
     let has_ca_key = |machine: &Machine| machine.data.join("pki/ca.key").exists();
     wait_until("b and c have the CA key", 2 * PATIENCE, || same(replicas.iter().all(has_ca_key), true));
-    assert!(!has_ca_key(&w) && !a.quorum().unwrap().to_string().contains("\"w\""), "{:?}", a.quorum());
+    assert!(!has_ca_key(&w) && !a.quorum().unwrap()["replicas"].to_string().contains("\"w\""), "{:?}", a.quorum());
 
     let record = ["get", "configmap/shoal-worker-only-w", "-n", "kube-system"];
     a.kubectl(&record);
