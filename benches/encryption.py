@@ -40,6 +40,7 @@ ROUNDS = int(os.environ.get("BENCH_ROUNDS", "50"))
 TRANSFER_S = 0.2
 ROUND_TRIPS = 200
 TIMEOUT_S = 120
+POLL_S = 0.05
 # The target with encryption off is no cost. This is the allowance for noise.
 NOISE_PERCENT = 5
 CLONE_NEWNS = 0x20000
@@ -122,15 +123,17 @@ class Node:
     def tunnels_of(self, node: "Node") -> Any:
         return self.get(f"/shoal/v1/members/{node.name}/tunnels")
 
-    def start_pod(self) -> Endpoint:
+    def start_pod(self, name: str = "", poll_s: float = POLL_S) -> Endpoint:
+        """Only for the first pod of a node does the result have the right namespace."""
+        name = name or self.name
         container = {"name": "a", "image": "shoal.local/toolbox", "imagePullPolicy": "IfNotPresent", "args": ["sleep", "forever"]}
         spec = {"nodeName": self.name, "containers": [container], "terminationGracePeriodSeconds": 0}
         manifest = self.data.with_name("pod.json")
-        manifest.write_text(json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": self.name}, "spec": spec}))
+        manifest.write_text(json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}))
         wait("the ServiceAccount", lambda: self.get("/api/v1/namespaces/default/serviceaccounts/default")["kind"] != "Status")
         self.cli("apply", "-f", str(manifest))
-        path = f"/api/v1/namespaces/default/pods/{self.name}"
-        wait(f"the pod on {self.name}", lambda: self.get(path)["status"]["phase"] == "Running")
+        path = f"/api/v1/namespaces/default/pods/{name}"
+        wait(f"the pod on {self.name}", lambda: self.get(path)["status"]["phase"] == "Running", poll_s)
         return Endpoint(next(self.data.glob("run/ns/*/net")), self.get(path)["status"]["podIP"])
 
 
@@ -138,14 +141,14 @@ def shell(script: str) -> str:
     return subprocess.check_output(["sh", "-ec", script], text=True, timeout=TIMEOUT_S).strip()
 
 
-def wait(what: str, condition: Callable[[], object]) -> float:
+def wait(what: str, condition: Callable[[], object], poll_s: float = POLL_S) -> float:
     """Returns the seconds until the condition held."""
     start = time.monotonic()
     while time.monotonic() < start + TIMEOUT_S:
         with contextlib.suppress(OSError):
             if condition():
                 return time.monotonic() - start
-        time.sleep(0.05)
+        time.sleep(poll_s)
     raise RuntimeError(f"timed out waiting for {what}")
 
 
@@ -194,19 +197,26 @@ def report(title: str, value: float, target: float, unit: str, detail: str = "")
     return value <= target
 
 
-def compare(title: str, pods: list[Endpoint], reference: list[Endpoint], target_percent: float) -> list[bool]:
+def measure_cost(
+    pods: list[Endpoint], reference: list[Endpoint], sample: Callable[[Endpoint, Endpoint], float], sign: int, unit: str
+) -> tuple[float, str]:
+    """Returns the median cost in percent, and its details. `sign` is -1 if higher samples are better."""
     wait("both pairs of pods", lambda: is_connected(*pods) and is_connected(*reference))
+    ours: list[float] = []
+    theirs: list[float] = []
+    order = [(ours, pods), (theirs, reference)]
+    for _ in range(ROUNDS):
+        order.reverse()
+        for samples, (client, server) in order:
+            samples.append(sample(client, server))
+    low, cost, high = statistics.quantiles(sign * 100 * (a / b - 1) for a, b in zip(ours, theirs, strict=True))
+    return cost, f" (quartiles {low:.0f}, {high:.0f}): {statistics.median(ours):.0f} and {statistics.median(theirs):.0f} {unit}"
+
+
+def compare(title: str, pods: list[Endpoint], reference: list[Endpoint], target_percent: float) -> list[bool]:
     results = []
     for name, unit, sign, sample in (("throughput", "Mbit/s", -1, throughput_mbit), ("round trip", "µs", 1, round_trip_us)):
-        ours: list[float] = []
-        theirs: list[float] = []
-        order = [(ours, pods), (theirs, reference)]
-        for _ in range(ROUNDS):
-            order.reverse()
-            for samples, (client, server) in order:
-                samples.append(sample(client, server))
-        low, cost, high = statistics.quantiles(sign * 100 * (a / b - 1) for a, b in zip(ours, theirs, strict=True))
-        detail = f" (quartiles {low:.0f}, {high:.0f}): {statistics.median(ours):.0f} and {statistics.median(theirs):.0f} {unit}"
+        cost, detail = measure_cost(pods, reference, sample, sign, unit)
         results.append(report(f"{title}: cost in {name}", cost, target_percent, "%", detail))
     return results
 
