@@ -27,6 +27,7 @@ mod failover;
 mod failures;
 mod filters;
 mod forward;
+mod forward_policy;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod headers;

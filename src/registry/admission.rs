@@ -98,7 +98,7 @@ pub fn standard(
     let webhook = chain.authorization_webhook().clone();
     let signers = approval::CertificateApproval { objects: Arc::clone(&objects), webhook: webhook.clone() };
     let access = cluster_access::ClusterAccess { objects: Arc::clone(&objects), webhook: webhook.clone() };
-    chain
+    let chain = chain
         .with_plugin(node_restriction::NodeRestriction)
         .with_plugin(own_objects::OwnObjects)
         .with_plugin(cluster_settings::ProtectSettings { objects: Arc::clone(&objects) })
@@ -139,7 +139,16 @@ pub fn standard(
         .with_plugin(policy::PolicyParamAccess::new(&objects, webhook.clone()))
         .with_plugin(policy::AdmissionPolicies::new(&objects, webhook.clone()))
         .with_plugin(escalation::Escalation { objects: Arc::clone(&objects), webhook: webhook.clone() })
-        .with_webhooks(webhook::AdmissionWebhooks::new(Arc::clone(&objects), webhook))
+        .with_webhooks(webhook::AdmissionWebhooks::new(Arc::clone(&objects), webhook));
+    with_standard_guards(chain, addresses, objects)
+}
+
+fn with_standard_guards(
+    chain: AdmissionChain,
+    addresses: ServiceAddresses,
+    objects: Arc<ObjectCache>,
+) -> AdmissionChain {
+    chain
         .with_guard(node_restriction::NodeRestriction)
         .with_guard(tunnel_record::ProtectTunnelRecord { objects })
         .with_guard(NamespaceLifecycle)

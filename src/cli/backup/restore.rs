@@ -126,7 +126,7 @@ fn is_of_encrypted_cluster(backup: &mut Box<dyn BackupBytes>) -> Result<bool, Fa
     let mut reader = BackupReader::open(backup)?;
     while let Some(object) = reader.next_object()? {
         if settings::is_config_map(&object.key) {
-            let config_map: Value = serde_json::from_slice(&object.value)?;
+            let config_map: Value = shoal_model::json_text::read(&object.value)?;
             return Ok(settings::is_encrypted(&StoredSettings::read(&config_map).values));
         }
     }

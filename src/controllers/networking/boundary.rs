@@ -105,8 +105,8 @@ fn admit(config_map: &Object, sources: &[Cidr], snapshot: &Snapshot) -> Result<V
     let known = stored.unwrap_or_else(|| boundary::routed_from(snapshot));
     let value = boundary::format_ranges(&survey::condense([&known, sources].concat()));
     let message = format!(
-        "outside machines use pod addresses or cluster IPs, so {ROUTED_FROM} is now {value}; remove the ranges that \
-         need no access"
+        "outside machines use pod addresses or cluster IPs, so {ROUTED_FROM} is now {value}; check that each range \
+         needs that access"
     );
     let mut body = config_map.value()?;
     write::set_at(&mut body, &["data", ROUTED_FROM], value);

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use http::header::{CONNECTION, CONTENT_LENGTH, UPGRADE};
 use http::request::Parts;
@@ -16,35 +15,18 @@ use super::body::ForwardedBody;
 use super::destination::Destination;
 use super::exchange::{Exchange, HeadView};
 use super::failures::FailedAttempt;
+use super::forward_policy::{DEFAULT_POLICY, MAX_RETRIES, cookie_value, deadline_after, silence_limit};
 use super::headers::{Client, ForwardingHeaders};
 use super::http1::call::ExchangeFault;
 use super::materials::Materials;
 use super::pool::{Connector, SendError, UpstreamBody};
-use super::reach::Reach;
+use super::reach::NamespaceReach;
 use super::response::{self, Reply, ResponseBody};
 use super::{IngressProxy, dashboard, failover, headers, workers};
 use shoal_node::net::Protocol;
 use shoal_route::backend::{BackendTarget, BackendTls, ExternalHost, RouteBackend};
 use shoal_route::failure::BackendFault;
 use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, RouteRule, cookie};
-
-/// How long an endpoint may take for the response headers by default. After a request body it has twice as long.
-const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Maximum number of retries that a rule can request.
-const MAX_RETRIES: u32 = 10;
-static DEFAULT_POLICY: ForwardPolicy = ForwardPolicy {
-    connect_timeout: None,
-    read_timeout: None,
-    send_timeout: None,
-    request_timeout: None,
-    attempt_timeout: None,
-    max_body: None,
-    retry: None,
-    affinity: None,
-    keeps_original_url: false,
-    has_nginx_defaults: false,
-    buffers_request: None,
-};
 
 /// What all attempts of one request share.
 struct Attempts<'a> {
@@ -189,8 +171,14 @@ impl IngressProxy {
         // The tables are read for each check, because a workload that wakes has new pods.
         to.restrict(Box::new(move |endpoint| {
             let config = self.config();
-            Reach { access: &config.access, routes: &config.routes, services: &services(), namespace, protocol }
-                .permits(endpoint)
+            NamespaceReach {
+                access: &config.access,
+                routes: &config.routes,
+                services: &services(),
+                namespace,
+                protocol,
+            }
+            .permits(endpoint)
         }));
         if has_addresses && to.endpoints.is_empty() {
             self.failing.count_failure(backend, FailedAttempt::not_permitted(&host.name, host.port));
@@ -405,27 +393,9 @@ fn needs_length(exchange: &Exchange) -> bool {
     !body.is_end_stream() && body.size_hint().exact().is_none() && !headers::is_bidirectional(&head.headers)
 }
 
-/// How long an attempt may last without progress of the request body, of which `received` bytes have arrived.
-fn silence_limit(policy: &ForwardPolicy, received: u64, is_sent: bool) -> Option<Duration> {
-    let has_deadline = policy.request_timeout.is_some() || policy.attempt_timeout.is_some();
-    let default = (!has_deadline).then_some(RESPONSE_TIMEOUT * if received > 0 { 2 } else { 1 });
-    policy.send_timeout.filter(|_| !is_sent).or(policy.read_timeout).or(default)
-}
-
-/// Zero means no deadline.
-fn deadline_after(timeout: Option<Duration>) -> Option<Instant> {
-    timeout.filter(|timeout| !timeout.is_zero()).and_then(|timeout| Instant::now().checked_add(timeout))
-}
-
 fn pinned(affinity: &CookieAffinity, head: &Parts, endpoints: &[SocketAddr]) -> Option<SocketAddr> {
     let view = HeadView(head);
     let header = view.header("cookie", "; ")?;
     let value = cookie(&header, &affinity.name)?;
     endpoints.iter().copied().find(|endpoint| cookie_value(*endpoint).as_bytes() == value)
-}
-
-/// The same on every node, and not readable as an address.
-fn cookie_value(endpoint: SocketAddr) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, endpoint.to_string().as_bytes());
-    digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
 }

@@ -12,7 +12,7 @@ use shoal_route::access::BackendAccess;
 use shoal_route::table::RouteTable;
 
 /// The connections that the proxy opens for the routes of one namespace.
-pub(super) struct Reach<'a> {
+pub(super) struct NamespaceReach<'a> {
     pub access: &'a BackendAccess,
     pub routes: &'a RouteTable,
     pub services: &'a Services,
@@ -20,7 +20,7 @@ pub(super) struct Reach<'a> {
     pub protocol: Protocol,
 }
 
-impl Reach<'_> {
+impl NamespaceReach<'_> {
     /// Whether a pod of the namespace could connect to `to`, or its owner permits that.
     pub fn permits(&self, to: SocketAddr) -> bool {
         let to = SocketAddr::new(to.ip().to_canonical(), to.port());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::buffer::EventBuffer;
 use super::json;
-use super::record::{AuditRecord, Fields, ObjectName, Output, Sender};
+use super::record::{AuditRecord, Fields, ObjectName, Output, Requester};
 use crate::identity::Identity;
 use shoal_model::Timestamp;
 use shoal_policy::audit::{AuditAttributes, AuditLevel, AuditPolicy, AuditSelection, AuditStage, AuditTarget, redact};
@@ -64,7 +64,7 @@ pub struct SelectedRequest<'a> {
     user: Option<&'a Identity>,
     attributes: AuditAttributes<'a>,
     selection: AuditSelection,
-    sender: Sender,
+    requester: Requester,
 }
 
 impl AuditLog {
@@ -108,16 +108,17 @@ impl AuditLog {
             selection.level = AuditLevel::Metadata;
         }
         log.levels.get(selection.level as usize)?.fetch_add(1, Ordering::Relaxed);
-        let sender = if user.is_none_or(Identity::is_anonymous) { Sender::Anonymous } else { Sender::Authenticated };
-        (selection.level > AuditLevel::None).then_some(SelectedRequest { log, user, attributes, selection, sender })
+        let requester =
+            if user.is_none_or(Identity::is_anonymous) { Requester::Anonymous } else { Requester::Authenticated };
+        (selection.level > AuditLevel::None).then_some(SelectedRequest { log, user, attributes, selection, requester })
     }
 
     /// Begins the record of an operation that is not an HTTP request, as if it were a request for the non-resource `path`.
     pub fn begin_operation(&self, user: &Identity, verb: &str, path: &str, source_ips: &[IpAddr]) -> AuditRecord {
         let origin = RequestOrigin { source_ips, ..RequestOrigin::default() };
         let Some(selected) = self.select(Some(user), verb, path, None) else { return AuditRecord::default() };
-        let sender = if user.is_anonymous() { Sender::Unverified } else { Sender::Authenticated };
-        SelectedRequest { sender, ..selected }.begin(origin)
+        let requester = if user.is_anonymous() { Requester::Unverified } else { Requester::Authenticated };
+        SelectedRequest { requester, ..selected }.begin(origin)
     }
 
     /// The buffers of the sinks.
@@ -173,7 +174,7 @@ impl SelectedRequest<'_> {
             fixed: self.encode_fixed_fields(id, origin),
             object: attributes.target.map(|target| ObjectName { name: target.name.to_owned(), ..Default::default() }),
             has_credentials: redact::has_credentials(&attributes),
-            sender: self.sender,
+            requester: self.requester,
             ..Fields::default()
         };
         AuditRecord::new(Arc::clone(&log.output), selection, received, fields)

@@ -59,13 +59,13 @@ pub(super) struct Fields {
     pub object: Option<ObjectName>,
     /// Error messages can quote the request's body, so they are left out if this is set.
     pub has_credentials: bool,
-    pub sender: Sender,
+    pub requester: Requester,
     pub later: LaterFields,
 }
 
 /// Decides the budget of a request's events.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Sender {
+pub(super) enum Requester {
     #[default]
     Authenticated,
     /// The request has no credentials, or they were rejected.
@@ -265,7 +265,8 @@ impl Shared {
 
     fn is_anonymous(&self) -> bool {
         let fields = self.fields.lock();
-        fields.sender == Sender::Anonymous || (fields.sender == Sender::Unverified && fields.later.code != Some(200))
+        fields.requester == Requester::Anonymous
+            || (fields.requester == Requester::Unverified && fields.later.code != Some(200))
     }
 
     fn encode(&self, stage: AuditStage, out: &mut Vec<u8>) {

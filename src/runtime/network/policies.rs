@@ -102,7 +102,7 @@ impl PolicyRules for KernelPolicies {
     }
 
     async fn load(&self) -> Result<EnforcedPolicies, Error> {
-        match fs::read(&self.record).and_then(|bytes| serde_json::from_slice(&bytes).map_err(io::Error::other)) {
+        match fs::read(&self.record).and_then(|bytes| shoal_model::json_text::read(&bytes).map_err(io::Error::other)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(EnforcedPolicies::default()),
             read => read.map_err(|error| Error::System(format!("failed to read {}: {error}", self.record.display()))),
         }

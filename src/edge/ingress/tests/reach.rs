@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::put;
-use crate::ingress::reach::Reach;
+use crate::ingress::reach::NamespaceReach;
 use shoal_kube::resource::id;
 use shoal_node::net::Protocol;
 use shoal_plan::Snapshot;
@@ -62,7 +62,7 @@ fn permits(snapshot: &Snapshot, namespace: &str, address: &str) -> bool {
     let services = snapshot.projection::<Services>();
     let mut routes = RouteTable::default();
     routes.ports.insert(PortKey { is_udp: false, number: 443, address: None }, PortMode::Tls(HostMap::default()));
-    Reach { access: &access, routes: &routes, services: &services, namespace, protocol: Protocol::Tcp }
+    NamespaceReach { access: &access, routes: &routes, services: &services, namespace, protocol: Protocol::Tcp }
         .permits(address.parse().unwrap())
 }
 
