@@ -153,7 +153,8 @@ impl Site<'_> {
         ip(&format!("-n {} address add {LINK_LOCAL}/32 dev lo", self.outside.namespace()));
         ip(&format!("-n {} route add {LINK_LOCAL} via {}", self.node.namespace(), self.outside.ip));
         let target = format!("{LINK_LOCAL}:8077/open");
-        assert!(self.node.fetch("client", &target).is_err());
+        let refusal = self.node.fetch("client", &target).unwrap_err();
+        assert!(refusal.contains("refused"), "{refusal}");
         self.kubectl("label namespace default shoal.dev/allow-link-local=true").unwrap();
         wait_until("the label admits the pod", PATIENCE, || self.node.fetch("client", &target));
     }
@@ -162,12 +163,16 @@ impl Site<'_> {
     fn serve_outside(&self) {
         let listener = self.outside.inside(|| TcpListener::bind(("0.0.0.0", 8077))).unwrap();
         let serve = |mut stream: TcpStream| {
-            let mut is_admitted = false;
+            let (mut is_admitted, mut is_last) = (false, false);
             for line in BufReader::new(stream.try_clone().unwrap()).lines().map_while(Result::ok) {
-                is_admitted |= line.to_lowercase().starts_with("authorization: ntlm") || line.starts_with("GET /open");
+                is_last |= line.starts_with("GET /open");
+                is_admitted |= is_last || line.to_lowercase().starts_with("authorization: ntlm");
                 if line.is_empty() {
                     let status = if is_admitted { "200 OK" } else { "401 Unauthorized" };
                     let _ = stream.write_all(format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").as_bytes());
+                    if is_last {
+                        break;
+                    }
                 }
             }
         };
