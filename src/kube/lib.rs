@@ -47,5 +47,6 @@ pub mod strategy;
 pub mod structural;
 pub mod validate;
 
+pub use shoal_cel::formats::quoting::quote;
 pub use shoal_document::manifest;
 pub use shoal_typed::Typed;

@@ -1,5 +1,9 @@
 //! Go's `%q`, which error messages and `string.format` use.
 
+use std::sync::LazyLock;
+
+use regex_automata::meta::Regex;
+
 /// Quotes a string as Go's `strconv.Quote` does.
 pub fn quote(text: &str) -> String {
     quote_bytes(text.as_bytes())
@@ -42,11 +46,11 @@ pub fn short_escape(character: char) -> Option<&'static str> {
     })
 }
 
+/// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space.
 fn is_printable(character: char) -> bool {
+    static PRINTABLE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"[\pL\pM\pN\pP\pS]").ok());
     if character.is_ascii() {
         return !character.is_ascii_control();
     }
-    // Rust's table of printable characters has the same categories as Go's. It escapes a combining mark only at the
-    // start of a string.
-    format!("a{character}").escape_debug().count() == 2
+    PRINTABLE.as_ref().is_some_and(|printable| printable.is_match(character.encode_utf8(&mut [0; 4]).as_bytes()))
 }

@@ -135,40 +135,16 @@ impl SpecInputs<'_> {
 
 /// `key="value"`, one a line, as Kubernetes writes maps into files.
 fn lines(map: Option<&BTreeMap<String, String>>) -> String {
-    map.into_iter().flatten().map(|(key, value)| format!("{key}={}", quoted(value))).collect::<Vec<_>>().join("\n")
-}
-
-/// `text` in quotes as Go writes it (`%q`).
-fn quoted(text: &str) -> String {
-    let mut out = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => out.extend(['\\', c]),
-            '\x07' => out.push_str("\\a"),
-            '\x08' => out.push_str("\\b"),
-            '\x0c' => out.push_str("\\f"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\x0b' => out.push_str("\\v"),
-            c if is_printable(c) => out.push(c),
-            c if c.is_ascii() => out.push_str(&format!("\\x{:02x}", u32::from(c))),
-            c if u32::from(c) < 0x10000 => out.push_str(&format!("\\u{:04x}", u32::from(c))),
-            c => out.push_str(&format!("\\U{:08x}", u32::from(c))),
-        }
-    }
-    out.push('"');
-    out
-}
-
-/// Rust escapes what does not print, and a combining mark only where nothing is before it.
-fn is_printable(c: char) -> bool {
-    c == '\'' || format!("a{c}").escape_debug().nth(1) == Some(c)
+    map.into_iter()
+        .flatten()
+        .map(|(key, value)| format!("{key}={}", shoal_kube::quote(value)))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::quoted;
+    use shoal_kube::quote;
 
     #[test]
     fn text_is_quoted_as_go_does_it() {
@@ -178,7 +154,7 @@ mod tests {
             ("\x07\x08\x0b\x0c\x00\x7f", r#""\a\b\v\f\x00\x7f""#),
             ("e\u{301}\u{200b}\u{e0001}", "\"e\u{301}\\u200b\\U000e0001\""),
         ] {
-            assert_eq!(quoted(text), expect);
+            assert_eq!(quote(text), expect);
         }
     }
 }

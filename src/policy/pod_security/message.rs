@@ -63,18 +63,5 @@ pub fn named(noun: &str, items: impl IntoIterator<Item = impl AsRef<str>, IntoIt
 
 /// `key="value"`, with the escapes of Go's `%q`.
 pub fn assignment(key: &str, value: &str) -> String {
-    let escape = |letter: char| match letter {
-        '"' | '\\' | '\n' | '\r' | '\t' => letter.escape_default().to_string(),
-        '\x07' => r"\a".to_owned(),
-        '\x08' => r"\b".to_owned(),
-        '\x0b' => r"\v".to_owned(),
-        '\x0c' => r"\f".to_owned(),
-        ' '..='~' => letter.to_string(),
-        '\0'..='\x7f' => format!("\\x{:02x}", u32::from(letter)),
-        // After the first character of a string, Rust escapes the same characters as Go.
-        _ if format!("a{letter}").escape_debug().count() == 2 => letter.to_string(),
-        '\0'..='\u{ffff}' => format!("\\u{:04x}", u32::from(letter)),
-        _ => format!("\\U{:08x}", u32::from(letter)),
-    };
-    format!("{key}=\"{}\"", value.chars().map(escape).collect::<String>())
+    format!("{key}={}", shoal_kube::quote(value))
 }
