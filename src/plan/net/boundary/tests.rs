@@ -28,7 +28,10 @@ fn cluster(kube_system: &Value) -> Snapshot {
     let ranges = json!(["192.0.2.0/24"]);
     let spec =
         json!({ "type": "LoadBalancer", "clusterIP": "10.43.0.7", "ports": ports, "loadBalancerSourceRanges": ranges });
-    let condition = json!({ "type": "shoal.dev/AddressAssigned", "status": "True", "reason": "PoolAddress" });
+    let condition = json!({
+        "type": "shoal.dev/AddressAssigned", "status": "True",
+        "reason": "PoolAddress", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z",
+    });
     put(
         &mut snapshot,
         id::SERVICES,
