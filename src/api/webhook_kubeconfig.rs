@@ -164,7 +164,7 @@ fn credentials(user: &Value, directory: &Path) -> Result<Option<HeaderValue>, St
         (token, "", _) => format!("Bearer {}", token.trim()),
         (_, file, _) => format!("Bearer {}", read_file("tokenFile", &directory.join(file))?.trim()),
     };
-    let mut value = HeaderValue::from_str(&value).map_err(|_| "the token contains a control character")?;
+    let mut value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| "the token contains a control character")?;
     value.set_sensitive(true);
     Ok(Some(value))
 }

@@ -79,7 +79,8 @@ pub fn take_protocol_token(headers: &mut HeaderMap) -> Result<(), Status> {
         _ => None,
     };
     let bearer = token.and_then(|token| HeaderValue::from_bytes(&[b"Bearer ", &token[..]].concat()).ok());
-    let (bearer, others) = bearer.zip(HeaderValue::from_str(&others.join(", ")).ok()).ok_or_else(unauthorized)?;
+    let (bearer, others) =
+        bearer.zip(HeaderValue::from_bytes(others.join(", ").as_bytes()).ok()).ok_or_else(unauthorized)?;
     headers.entry(AUTHORIZATION).or_insert(bearer);
     headers.insert(SEC_WEBSOCKET_PROTOCOL, others);
     Ok(())

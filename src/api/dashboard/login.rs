@@ -89,7 +89,7 @@ impl Login {
 
 /// Sets the `Authorization` header.
 pub fn set_bearer(headers: &mut HeaderMap, token: &str) -> Result<(), Status> {
-    let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| unauthorized())?;
+    let mut value = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).map_err(|_| unauthorized())?;
     value.set_sensitive(true);
     headers.insert(AUTHORIZATION, value);
     Ok(())
@@ -98,7 +98,7 @@ pub fn set_bearer(headers: &mut HeaderMap, token: &str) -> Result<(), Status> {
 /// Names the dashboard in the audit log and as the default field manager. The API would indent its JSON for a browser.
 pub fn set_user_agent(headers: &mut HeaderMap) {
     let agent = format!("shoal-dashboard/{} {}", env!("CARGO_PKG_VERSION"), header(headers, &USER_AGENT));
-    if let Ok(value) = HeaderValue::from_str(agent.trim_end()) {
+    if let Ok(value) = HeaderValue::from_bytes(agent.trim_end().as_bytes()) {
         headers.insert(USER_AGENT, value);
     }
 }

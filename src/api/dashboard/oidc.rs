@@ -237,7 +237,8 @@ fn report(service: &Service, client: Option<IpAddr>, failure: &LoginFailure) -> 
 }
 
 fn redirect(location: &str) -> Result<Response<Body>, Status> {
-    let location = HeaderValue::from_str(location).map_err(|_| Status::internal("the redirect has an invalid URL"))?;
+    let location = HeaderValue::from_bytes(location.as_bytes())
+        .map_err(|_| Status::internal("the redirect has an invalid URL"))?;
     let mut response = Response::new(body::empty());
     *response.status_mut() = StatusCode::FOUND;
     response.headers_mut().insert(LOCATION, location);

@@ -165,7 +165,8 @@ impl Multiplexer {
         *request.uri_mut() = parse_target(path)?;
         request.headers_mut().clone_from(&self.headers);
         if let Some(accept) = accept {
-            let accept = HeaderValue::try_from(accept).map_err(|_| Status::bad_request("accept is malformed"))?;
+            let accept =
+                HeaderValue::from_bytes(accept.as_bytes()).map_err(|_| Status::bad_request("accept is malformed"))?;
             request.headers_mut().insert(ACCEPT, accept);
         }
         check_target(&request)?;

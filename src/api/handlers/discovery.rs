@@ -260,7 +260,9 @@ impl Documents {
         }
         let mut moved = answer::typed(JSON, body::empty());
         *moved.status_mut() = StatusCode::MOVED_PERMANENTLY;
-        moved.headers_mut().insert(LOCATION, HeaderValue::from_str(url).map_err(|_| Status::no_such_path())?);
+        moved
+            .headers_mut()
+            .insert(LOCATION, HeaderValue::from_bytes(url.as_bytes()).map_err(|_| Status::no_such_path())?);
         Ok(moved)
     }
 
@@ -297,7 +299,7 @@ async fn cached(document: &Document, kind: &'static str, headers: &HeaderMap) ->
         *response.body_mut() = body::empty();
         *response.status_mut() = StatusCode::NOT_MODIFIED;
     }
-    if let Ok(etag) = HeaderValue::from_str(&document.etag) {
+    if let Ok(etag) = HeaderValue::from_bytes(document.etag.as_bytes()) {
         response.headers_mut().insert(ETAG, etag);
     }
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));

@@ -101,8 +101,8 @@ async fn connect(address: SocketAddr, is_tls: bool) -> io::Result<Box<dyn Connec
 
 /// Without a path below it relative links would lead elsewhere.
 fn whole(incoming: &Incoming) -> Result<Response<Body>, Status> {
-    let location =
-        HeaderValue::from_str(&format!("{}/{}", incoming.path, query(incoming))).map_err(|_| Status::no_such_path())?;
+    let location = HeaderValue::from_bytes(format!("{}/{}", incoming.path, query(incoming)).as_bytes())
+        .map_err(|_| Status::no_such_path())?;
     let mut response = Response::new(body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     response.headers_mut().insert(LOCATION, location);
@@ -146,7 +146,8 @@ fn passed_on(
 fn redirected(headers: &mut HeaderMap, prefix: &str) {
     let location = headers.get(LOCATION).and_then(|value| value.to_str().ok());
     let own = location.filter(|location| location.starts_with('/') && !location.starts_with("//"));
-    if let Some(value) = own.and_then(|location| HeaderValue::from_str(&format!("{prefix}{location}")).ok()) {
+    if let Some(value) = own.and_then(|location| HeaderValue::from_bytes(format!("{prefix}{location}").as_bytes()).ok())
+    {
         headers.insert(LOCATION, value);
     }
 }

@@ -121,7 +121,7 @@ impl KubeletReviewer {
                 is_valid_certificate(&self.live, der, self.clock.now()).then(|| identity_of(der)).flatten()
             }
             ClientCredential::Token(token) => {
-                let header = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
+                let header = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).ok()?;
                 let headers = HeaderMap::from_iter([(AUTHORIZATION, header)]);
                 let identity = self.authenticators.authenticate(&Peer::default(), &headers).await;
                 identity.ok().map(Identity::authenticated)

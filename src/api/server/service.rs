@@ -259,7 +259,7 @@ impl Service {
         let method = truncated(head.method.as_str(), LOGGED_METHOD_MAX);
         let span =
             tracing::info_span!("request", cause, %method, path = truncated(&context.info.path, LOGGED_PATH_MAX));
-        let audit_id = HeaderValue::from_str(context.chosen_audit_id().unwrap_or(&cause)).ok();
+        let audit_id = HeaderValue::from_bytes(context.chosen_audit_id().unwrap_or(&cause).as_bytes()).ok();
         let format = ResponseFormat::of(&head.method, &head.query, &head.headers, peer);
 
         let mut run = FilterRun::new(&self.filters, context);

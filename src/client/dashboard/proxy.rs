@@ -138,7 +138,9 @@ impl LoopbackProxy {
         // The code is used up, so the browser gets its secrets even if the cluster is unreachable now.
         let described = self.describe_session().await;
         let mut response = described.unwrap_or_else(|failure| error(StatusCode::BAD_GATEWAY, failure.message()));
-        response.headers_mut().insert(route::DASHBOARD_HEADER, HeaderValue::from_str(&session.page_secret)?);
+        response
+            .headers_mut()
+            .insert(route::DASHBOARD_HEADER, HeaderValue::from_bytes(session.page_secret.as_bytes())?);
         with_cookie(response, head, &session.secret, SESSION_LIFETIME)
     }
 

@@ -92,7 +92,7 @@ pub(super) fn upstream_headers(request: &Parts, route: &ProxyRoute) -> HeaderMap
         headers.insert(http::header::CONNECTION, HeaderValue::from_static("upgrade"));
         let others: Vec<&str> = protocols(request).filter(|name| !name.starts_with(SECRET_PROTOCOL_PREFIX)).collect();
         if !others.is_empty()
-            && let Ok(others) = HeaderValue::from_str(&others.join(", "))
+            && let Ok(others) = HeaderValue::from_bytes(others.join(", ").as_bytes())
         {
             headers.insert(SEC_WEBSOCKET_PROTOCOL, others);
         }
@@ -112,7 +112,7 @@ pub(super) fn page_secret(request: &Parts) -> Option<&str> {
 
 /// Selects the secret's subprotocol if the node has selected none. A browser fails a handshake that ignores all offers.
 pub(super) fn select_protocol(request: &Parts, response: &mut HeaderMap) {
-    if let Some(name) = secret_protocol(request).and_then(|name| HeaderValue::from_str(name).ok()) {
+    if let Some(name) = secret_protocol(request).and_then(|name| HeaderValue::from_bytes(name.as_bytes()).ok()) {
         response.entry(SEC_WEBSOCKET_PROTOCOL).or_insert(name);
     }
 }
@@ -172,7 +172,7 @@ mod tests {
         let builder = http::Request::builder().method(method).uri(path).header(HOST, "127.0.0.1:9780");
         let (mut parts, ()) = builder.body(()).unwrap().into_parts();
         for (name, value) in headers {
-            parts.headers.insert(*name, value.parse().unwrap());
+            parts.headers.insert(*name, HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         parts
     }

@@ -40,7 +40,9 @@ pub(super) fn screen(is_tls: bool, host: &str, path: &str) -> Result<Option<Resp
     };
     let mut redirect = Response::new(());
     *redirect.status_mut() = StatusCode::FOUND;
-    redirect.headers_mut().insert(LOCATION, HeaderValue::try_from(location).map_err(|_| StatusCode::BAD_REQUEST)?);
+    redirect
+        .headers_mut()
+        .insert(LOCATION, HeaderValue::from_bytes(location.as_bytes()).map_err(|_| StatusCode::BAD_REQUEST)?);
     Ok(Some(redirect))
 }
 

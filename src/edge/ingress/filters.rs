@@ -52,7 +52,7 @@ impl IngressProxy {
                 RouteFilter::Redirect(redirect) => Some(urls::redirect(redirect, exchange)),
                 RouteFilter::RedirectTo(redirect) => Some(urls::redirect_to(redirect, exchange)),
                 RouteFilter::RewritePath(rewrite) => urls::rewrite_path(rewrite, exchange).err().map(refusal),
-                RouteFilter::RewriteHost(host) => match HeaderValue::try_from(exchange.expand(host)) {
+                RouteFilter::RewriteHost(host) => match HeaderValue::from_bytes(exchange.expand(host).as_bytes()) {
                     Ok(host) => exchange.head.headers.insert(HOST, host).and(None),
                     Err(_) => Some(refusal(StatusCode::BAD_REQUEST)),
                 },
@@ -170,7 +170,7 @@ fn open_scope(rule: &RouteRule, route: &Arc<RouteVariables>, exchange: &mut Exch
 
 fn change_headers(changes: &HeaderChanges, headers: &mut HeaderMap) {
     let name = |name: &String| HeaderName::try_from(name).ok().filter(|name| !headers::is_framing(name));
-    let pair = |(key, value): &(String, String)| name(key).zip(HeaderValue::try_from(value).ok());
+    let pair = |(key, value): &(String, String)| name(key).zip(HeaderValue::from_bytes(value.as_bytes()).ok());
     for name in changes.remove.iter().filter_map(name) {
         headers.remove(name);
     }

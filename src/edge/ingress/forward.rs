@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::body::ForwardedBody;
 use super::destination::Destination;
-use super::exchange::{Exchange, HeadView};
+use super::exchange::Exchange;
 use super::failures::FailedAttempt;
-use super::forward_policy::{DEFAULT_POLICY, MAX_RETRIES, cookie_value, deadline_after, silence_limit};
+use super::forward_policy::{DEFAULT_POLICY, MAX_RETRIES, cookie_value, deadline_after, pinned, silence_limit};
 use super::headers::{Client, ForwardingHeaders};
 use super::http1::call::ExchangeFault;
 use super::materials::Materials;
@@ -26,7 +26,7 @@ use super::{IngressProxy, dashboard, failover, headers, workers};
 use shoal_node::net::Protocol;
 use shoal_route::backend::{BackendTarget, BackendTls, ExternalHost, RouteBackend};
 use shoal_route::failure::BackendFault;
-use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, RouteRule, cookie};
+use shoal_route::rule::{ForwardPolicy, RouteRule};
 
 /// What all attempts of one request share.
 struct Attempts<'a> {
@@ -100,7 +100,7 @@ impl IngressProxy {
             let secure =
                 if exchange.client.is_https && !affinity.attributes.contains("; Secure") { "; Secure" } else { "" };
             let value = format!("{}={}{}{secure}", affinity.name, cookie_value(endpoint), affinity.attributes);
-            exchange.cookies.extend(HeaderValue::try_from(value).ok().map(|value| (value, true)));
+            exchange.cookies.extend(HeaderValue::from_bytes(value.as_bytes()).ok().map(|value| (value, true)));
         }
         let (mut head, body) = answer.into_parts();
         if head.status == StatusCode::SWITCHING_PROTOCOLS {
@@ -391,11 +391,4 @@ impl Failure {
 fn needs_length(exchange: &Exchange) -> bool {
     let Exchange { head, body, .. } = exchange;
     !body.is_end_stream() && body.size_hint().exact().is_none() && !headers::is_bidirectional(&head.headers)
-}
-
-fn pinned(affinity: &CookieAffinity, head: &Parts, endpoints: &[SocketAddr]) -> Option<SocketAddr> {
-    let view = HeadView(head);
-    let header = view.header("cookie", "; ")?;
-    let value = cookie(&header, &affinity.name)?;
-    endpoints.iter().copied().find(|endpoint| cookie_value(*endpoint).as_bytes() == value)
 }

@@ -1,11 +1,13 @@
-//! The defaults and limits of a rule's forwarding policy: timeouts, retries and the value of the affinity cookie.
+//! The defaults and limits of a rule's forwarding policy: timeouts, retries and the affinity cookie.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use http::request::Parts;
 use tokio::time::Instant;
 
-use shoal_route::rule::ForwardPolicy;
+use super::exchange::HeadView;
+use shoal_route::rule::{CookieAffinity, ForwardPolicy, RequestView as _, cookie};
 
 /// How long an endpoint may take for the response headers by default. After a request body it has twice as long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -35,6 +37,14 @@ pub(super) fn silence_limit(policy: &ForwardPolicy, received: u64, is_sent: bool
 /// Zero means no deadline.
 pub(super) fn deadline_after(timeout: Option<Duration>) -> Option<Instant> {
     timeout.filter(|timeout| !timeout.is_zero()).and_then(|timeout| Instant::now().checked_add(timeout))
+}
+
+/// The endpoint that the affinity cookie of a request names.
+pub(super) fn pinned(affinity: &CookieAffinity, head: &Parts, endpoints: &[SocketAddr]) -> Option<SocketAddr> {
+    let view = HeadView(head);
+    let header = view.header("cookie", "; ")?;
+    let value = cookie(&header, &affinity.name)?;
+    endpoints.iter().copied().find(|endpoint| cookie_value(*endpoint).as_bytes() == value)
 }
 
 /// The same on every node, and not readable as an address.

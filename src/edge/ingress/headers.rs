@@ -161,7 +161,8 @@ impl Client {
         let is_https = scheme.map_or(self.is_https, |scheme| scheme.eq_ignore_ascii_case("https"));
         let port = entries("x-forwarded-port").next_back().and_then(|port| port.parse::<u16>().ok());
         let port = port.or(scheme.map(|_| if is_https { 443 } else { 80 })).map_or(self.port.clone(), Into::into);
-        let host = entries("x-forwarded-host").next_back().and_then(|host| HeaderValue::try_from(host).ok());
+        let host =
+            entries("x-forwarded-host").next_back().and_then(|host| HeaderValue::from_bytes(host.as_bytes()).ok());
         let forwarded = [chain.try_into().ok(), host.filter(|host| host_name(host).is_some())];
         Some(Self { ip, address: address_value(ip), source_port: None, port, is_https, forwarded, ..self.clone() })
     }

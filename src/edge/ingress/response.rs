@@ -194,7 +194,7 @@ pub(super) fn refusal(status: StatusCode) -> Reply {
 
 /// A redirect, or 400 if `location` is not a valid header value.
 pub(super) fn redirect(code: u16, location: String) -> Reply {
-    let Ok(location) = HeaderValue::try_from(location) else {
+    let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) else {
         return refusal(StatusCode::BAD_REQUEST);
     };
     let mut response = empty(status(code));

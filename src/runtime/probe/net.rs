@@ -154,7 +154,7 @@ fn request(url: &Url, headers: &[(String, String)]) -> Result<Request<Empty<Byte
     let mut own = HeaderMap::new();
     for (name, value) in headers {
         let name = HeaderName::try_from(name).map_err(|error| error.to_string())?;
-        own.append(name, HeaderValue::try_from(value).map_err(|error| error.to_string())?);
+        own.append(name, HeaderValue::from_bytes(value.as_bytes()).map_err(|error| error.to_string())?);
     }
     // Those of the pod take the place of ours, and stand beside each other.
     own.keys().for_each(|name| drop(request.headers_mut().remove(name)));

@@ -37,7 +37,7 @@ pub fn forwarded(client: &HeaderMap, is_upgrade: bool) -> HeaderMap {
         headers.extend(client.get(UPGRADE).map(|protocol| (UPGRADE, protocol.clone())));
         let mut protocols = offered(client, &SEC_WEBSOCKET_PROTOCOL);
         protocols.retain(|protocol| !protocol.starts_with(TOKEN_PROTOCOL));
-        let protocols = HeaderValue::from_str(&protocols.join(", ")).ok().filter(|value| !value.is_empty());
+        let protocols = HeaderValue::from_bytes(protocols.join(", ").as_bytes()).ok().filter(|value| !value.is_empty());
         headers.extend(protocols.map(|value| (SEC_WEBSOCKET_PROTOCOL, value)));
     }
     headers

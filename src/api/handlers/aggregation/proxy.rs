@@ -90,7 +90,7 @@ fn outgoing(incoming: Incoming, is_upgrade: bool) -> Result<Request<Body>, Statu
         ("audit-id", audit_id.as_deref()),
     ];
     for (name, value) in own {
-        if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+        if let Some(value) = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok()) {
             forwarded.insert(name, value);
         }
     }

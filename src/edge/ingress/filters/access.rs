@@ -48,7 +48,7 @@ pub(super) fn check_certificate(required: &ClientCertificate, exchange: &mut Exc
     });
     let values = [Some(outcome), peer.map(|peer| peer.subject.clone()), peer.map(|peer| peer.issuer.clone()), pem];
     for (name, value) in CERTIFICATE_HEADERS.into_iter().zip(values) {
-        if let Some(value) = value.and_then(|value| HeaderValue::try_from(value).ok()) {
+        if let Some(value) = value.and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok()) {
             if let Some(scope) = &mut exchange.scope {
                 scope.certificate.insert(name, value.clone());
             }
@@ -76,7 +76,7 @@ pub(super) async fn check_password(auth: &BasicAuth, exchange: &mut Exchange) ->
         }
     }
     let realm = auth.realm.replace('\\', "\\\\").replace('"', "\\\"");
-    let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
+    let challenge = HeaderValue::from_bytes(format!("Basic realm=\"{realm}\"").as_bytes());
     let mut answer = refusal(StatusCode::UNAUTHORIZED);
     answer.headers_mut().insert(WWW_AUTHENTICATE, challenge.unwrap_or(HeaderValue::from_static("Basic realm=\"\"")));
     Some(answer)

@@ -66,5 +66,5 @@ fn allowed_origin(cors: &Cors, origin: Option<&HeaderValue>) -> Option<HeaderVal
 }
 
 fn joined(values: &[String]) -> Option<HeaderValue> {
-    HeaderValue::try_from(values.join(", ")).ok().filter(|value| !value.is_empty())
+    HeaderValue::from_bytes(values.join(", ").as_bytes()).ok().filter(|value| !value.is_empty())
 }

@@ -109,9 +109,9 @@ fn subrequest(auth: &ExternalAuth, owner: &Arc<RouteOwner>, exchange: &Exchange)
     ];
     for (name, value) in added {
         headers::remove_all_spellings(&mut head.headers, &[name]);
-        head.headers.insert(name, HeaderValue::try_from(value).ok()?);
+        head.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
     }
-    head.headers.insert(HOST, HeaderValue::try_from(url.authority()?.as_str()).ok()?);
+    head.headers.insert(HOST, HeaderValue::from_bytes(url.authority()?.as_str().as_bytes()).ok()?);
     edits::apply(&auth.request_edits, exchange, None, &mut head.headers);
     head.uri = url;
     Some((backend, exchange.copy(head, ForwardedBody::buffered(bytes::Bytes::new()))))

@@ -89,7 +89,7 @@ pub(super) fn encoded(auth: &PullAuth) -> String {
 
 fn sensitive(text: String) -> Result<HeaderValue, PullFailure> {
     let invalid = |_| PullFailure::Protocol("the token server sent an invalid token".to_owned());
-    let mut value = HeaderValue::try_from(text).map_err(invalid)?;
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).map_err(invalid)?;
     value.set_sensitive(true);
     Ok(value)
 }
