@@ -27,6 +27,8 @@ build_base_images() {
   redis=$(command -v redis-check-rdb)
   cp "$redis" "$root/bin/redis-server"
   ldd "$redis" | grep -o '/[^ ]*' | xargs cp --parents --dereference -t "$root"
+  # Some libraries, such as those of a compiler in /opt, are found only through the cache.
+  cp --parents /etc/ld.so.cache "$root"
   buildah config --workingdir /data "$container"
   buildah commit --quiet "$container" docker-archive:/var/lib/shoal/images/redis.tar:docker.io/library/redis:7
 }
