@@ -18,7 +18,18 @@ import sys
 import time
 from pathlib import Path
 
-from encryption import Machine, Node, is_connected, isolate, measure_cost, report, shell, start_pair, throughput_mbit, wait
+from encryption import (
+    Machine,
+    Node,
+    is_connected,
+    isolate,
+    measure_cost,
+    report,
+    shell,
+    start_pair,
+    throughput_mbit,
+    wait,
+)
 
 ROUNDS = 7
 IDLE_S = 10

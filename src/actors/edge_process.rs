@@ -126,7 +126,7 @@ impl EdgeSupervisor {
         let mut next_start = Instant::now();
         loop {
             let running = launch::find(&self.launcher.run).await?;
-            let greeting = running.as_ref().map(|link| link.greeting.clone()).unwrap_or_default();
+            let greeting = running.as_ref().map_or_default(|link| link.greeting.clone());
             let has_begun = source.has_begun();
             if restore::is_awaited(&self.cache.snapshot()) {
                 if has_begun && running.is_none() && next_start <= Instant::now() {

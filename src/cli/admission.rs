@@ -59,7 +59,7 @@ fn webhook_lines(webhook: &FailingWebhook) -> [String; 3] {
     let FailingWebhook { name, configuration, rules, error, .. } = webhook;
     let kind = if webhook.mutating { "mutating" } else { "validating" };
     let effect = if webhook.blocking { "blocks" } else { "is skipped for" };
-    let time = webhook.last_failure.as_ref().map(|time| format!(" at {time}")).unwrap_or_default();
+    let time = webhook.last_failure.as_ref().map_or_default(|time| format!(" at {time}"));
     [
         format!("webhook {name} ({kind}webhookconfiguration/{configuration}) fails on {}", webhook.nodes.join(", ")),
         format!("  {effect}: {rules}"),

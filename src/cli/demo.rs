@@ -55,7 +55,7 @@ pub fn run(flags: &DemoFlags) -> Result<ExitCode, Failure> {
             {
                 *last = former;
             }
-            let exposed = objects.last().map(|object| object.target.name.clone()).unwrap_or_default();
+            let exposed = objects.last().map_or_default(|object| object.target.name.clone());
             deploy(&session, objects, flags).await?;
             announce(&session, &exposed, flags.port).await?;
         }

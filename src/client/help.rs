@@ -146,7 +146,7 @@ pub fn help_template(root: &Command) -> String {
     for (title, commands) in grouped(root) {
         let _ = writeln!(text, "\n{header}{title}:{header:#}");
         for command in commands {
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = command.get_about().map_or_else(Default::default, ToString::to_string);
             let _ = writeln!(text, "  {literal}{:width$}{literal:#}  {about}", command.get_name());
         }
     }

@@ -33,7 +33,7 @@ pub fn run(flags: &RecommendFlags) -> Result<ExitCode, Failure> {
         } else {
             format!("/namespaces/{}", client::escape(&session.namespace))
         };
-        let name = name.map(|name| format!("/{}", client::escape(&name))).unwrap_or_default();
+        let name = name.map_or_else(Default::default, |name| format!("/{}", client::escape(&name)));
         let accept = if flags.output.is_some() { client::JSON } else { client::TABLE };
         session.get(&format!("/apis/{HISTORY_API_VERSION}{scope}/recommendations{name}"), accept).await
     })?;

@@ -91,7 +91,7 @@ impl CrashedWork {
             "{} skips {}, because it crashed repeatedly on that object; correct the object and give its \
              annotation {RETRY} a new value, or delete it if you do not need it",
             self.controller,
-            self.key.as_ref().map(ToString::to_string).unwrap_or_default(),
+            self.key.as_ref().map_or_default(ToString::to_string),
         )
     }
 }

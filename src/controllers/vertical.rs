@@ -199,7 +199,7 @@ impl Planner<'_> {
         let name = text(container, "/name");
         let (request, min, max) = self.range(pod, container, resource)?;
         let demand = self.demand.containers.get(name).filter(|demand| demand.is_current_on(pod.node));
-        let recommended = demand.map(ContainerDemand::recommend).unwrap_or_default();
+        let recommended = demand.map_or_default(ContainerDemand::recommend);
         let Some(target) = resource.recommended(&recommended) else {
             self.wait(format!("container {name} has too little recent history to be resized"));
             return None;

@@ -46,7 +46,7 @@ pub(crate) type Advice = (&'static str, &'static str, &'static str);
 pub(crate) fn advise(table: &[Advice], message: &str) -> (&'static str, &'static str) {
     let message = message.to_lowercase();
     let row = table.iter().find(|row| row.0.split('|').any(|pattern| message.contains(pattern)));
-    row.map(|row| (row.1, row.2)).unwrap_or_default()
+    row.map_or_default(|row| (row.1, row.2))
 }
 
 impl<'a> Members<'a> {

@@ -241,7 +241,7 @@ pub(crate) fn is_status_ready(status: &PodStatus) -> bool {
 }
 
 pub(crate) fn created(object: &Object) -> Timestamp {
-    object.meta.creation_timestamp.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default()
+    object.meta.creation_timestamp.as_ref().map_or_default(|time| Timestamp::from(time.0))
 }
 
 /// The timestamp at `pointer`, or the epoch.

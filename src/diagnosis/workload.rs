@@ -218,7 +218,7 @@ impl<'w> Workload<'w> {
         let cause = match condition(&self.body, "ReplicaFailure", "True") {
             Some(failure) if text(failure, "/reason") == "FailedCreate" => Some(text(failure, "/message")),
             // StatefulSets, DaemonSets and Jobs have no such condition.
-            _ if lacks_pods => self.rejection_since(self.newest_pod().map(created).unwrap_or_default()),
+            _ if lacks_pods => self.rejection_since(self.newest_pod().map_or_default(created)),
             _ => None,
         };
         for link in [PathLink::Quota, PathLink::Admission] {

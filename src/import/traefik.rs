@@ -267,7 +267,7 @@ impl Translation<'_> {
     }
 
     fn refuse(&mut self, key: &ObjectKey, why: &str) {
-        let routes = self.config.context.source.get(key).map(|object| list(object, "/spec/routes")).unwrap_or_default();
+        let routes = self.config.context.source.get(key).map_or_default(|object| list(object, "/spec/routes"));
         let is_internal = |route: &Value| INTERNAL_SERVICES.contains(&text(route, "/services/0/name"));
         if !routes.is_empty() && routes.iter().all(is_internal) {
             self.warn(key, "is not served: it publishes only Traefik's own dashboard, health check or metrics");

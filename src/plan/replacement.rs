@@ -85,7 +85,7 @@ impl ReplacementRequest {
     pub fn of(pod: &Pod) -> Option<Self> {
         let condition = readiness::condition(pod, REQUESTED)?;
         Some(Self {
-            renewed: condition.last_probe_time.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default(),
+            renewed: condition.last_probe_time.as_ref().map_or_default(|time| Timestamp::from(time.0)),
             is_for_drain: condition.reason.as_deref() == Some(NODE_CORDONED),
         })
     }

@@ -94,7 +94,7 @@ impl ImageUses {
         let ImageCatalog { owner, images, sharing } = catalog;
         let before = images.len();
         images.retain(|image| {
-            let shared = sharing.get(&image.name).map(Vec::as_slice).unwrap_or_default();
+            let shared = sharing.get(&image.name).map_or_else(Default::default, Vec::as_slice);
             // Another tenant must not be able to occupy this namespace's limit.
             let may_run = |user: &String| {
                 *user == owner.namespace || shared.iter().any(|name| name == user || name == ALL_NAMESPACES)
@@ -132,7 +132,7 @@ pub fn merge_restored(catalog: &mut ImageCatalog, saved: &ImageCatalog, now: Tim
     let tagged: Vec<_> = catalog.images.iter().filter(|image| !image.tags.is_empty()).cloned().collect();
     for image in &saved.images {
         let present = catalog.images.iter().find(|present| is_same(present, image));
-        let mut nodes = present.map(|present| present.nodes.clone()).unwrap_or_default();
+        let mut nodes = present.map_or_else(Default::default, |present| present.nodes.clone());
         nodes.retain(|node| !image.nodes.contains(node));
         nodes.extend_from_slice(&image.nodes);
         catalog.insert(PushedImage { nodes, ..image.clone() });

@@ -278,7 +278,7 @@ impl ObjectChange {
         old: Option<&Value>,
         object: &Value,
     ) -> Option<Box<Self>> {
-        let (fields, has_more_fields) = old.map(|old| fields::compare(old, object)).unwrap_or_default();
+        let (fields, has_more_fields) = old.map_or_default(|old| fields::compare(old, object));
         if old.is_some() && fields.is_empty() {
             return None;
         }

@@ -324,7 +324,7 @@ impl ContainerRuntime for CriRuntime {
     }
 
     async fn handlers(&self) -> Vec<HandlerFeatures> {
-        let reported = self.profile.lock().as_ref().map(|profile| profile.handlers.clone()).unwrap_or_default();
+        let reported = self.profile.lock().as_ref().map_or_default(|profile| profile.handlers.clone());
         let plain = HandlerFeatures { name: String::new(), recursive_read_only_mounts: false, user_namespaces: false };
         if reported.is_empty() { vec![plain] } else { reported }
     }
@@ -543,7 +543,7 @@ impl ContainerRuntime for CriRuntime {
 
     async fn usage(&self, pod_uid: &str) -> Result<PodUsage, Error> {
         let record = self.sandboxes.records.get(pod_uid)?;
-        Ok(record.map(|record| process::pod_usage(&record.cgroup, &self.containers.meter.aliases)).unwrap_or_default())
+        Ok(record.map_or_default(|record| process::pod_usage(&record.cgroup, &self.containers.meter.aliases)))
     }
 
     async fn stats(&self, detail: StatsDetail) -> Result<NodeStats, Error> {

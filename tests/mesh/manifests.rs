@@ -54,7 +54,7 @@ fn manifests_are_applied_at_start_and_on_change_and_failures_are_reported() {
     wait_until("the chart is reported", PATIENCE, || {
         let events = voter.try_kubectl(&["get", "events", "--field-selector=reason=ApplyManifestFailed"])?;
         same(events.contains("no Helm controller"), true)?;
-        let verdict = status(&voter)?.get("verdict").map(Value::to_string).unwrap_or_default();
+        let verdict = status(&voter)?.get("verdict").map_or_default(Value::to_string);
         same(verdict.contains("manifests that failed to apply: chart.yaml on a\""), true)
     });
     assert_eq!(voter.kubectl(&["get", "widget", "w", "-n=shop", "-o=jsonpath={.size}"]), "3");

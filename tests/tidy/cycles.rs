@@ -134,7 +134,7 @@ fn faults_of(imports: &str, listed: &str) -> Vec<String> {
     let import = Import { line: 3, path: "crate::Item".to_owned() };
     let edges = imports.split(' ').filter_map(|edge| edge.split_once('>'));
     let graph = edges.map(|(from, to)| ((from.to_owned(), to.to_owned()), import.clone())).collect();
-    let known = Some(listed).filter(|files| !files.is_empty()).map(parse_ratchet).unwrap_or_default();
+    let known = Some(listed).filter(|files| !files.is_empty()).map_or_default(parse_ratchet);
     faults(&graph, &parse_ratchet(&format_ratchet(&known)))
 }
 

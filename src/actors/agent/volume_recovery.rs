@@ -59,7 +59,7 @@ async fn recover(parts: &VolumeServices, volumes: &Arc<LocalVolumes>, volume: &O
     }
     let claim = VolumeFacts::of(volume).ok().and_then(|facts| Some(facts.claim.as_ref()?.0.clone()));
     let request = TrashRequest {
-        claim: claim.map(|claim| format!("{}/{}", claim.namespace, claim.name)).unwrap_or_default(),
+        claim: claim.map_or_default(|claim| format!("{}/{}", claim.namespace, claim.name)),
         now: parts.clock.now(),
         accepts_loss: select::annotation(volume, ACCEPT_DATA_LOSS) == Some(wanted),
     };

@@ -142,7 +142,7 @@ async fn report_evictions(parts: &VolumeServices, messages: Vec<String>) {
 fn request(parts: &VolumeServices, volume: &Object) -> TrashRequest {
     let claim = VolumeFacts::of(volume).ok().and_then(|facts| facts.claim.clone());
     TrashRequest {
-        claim: claim.map(|(key, _)| format!("{}/{}", key.namespace, key.name)).unwrap_or_default(),
+        claim: claim.map_or_default(|(key, _)| format!("{}/{}", key.namespace, key.name)),
         now: parts.clock.now(),
         // The consent names its source, so that it does not apply to a later undo.
         accepts_loss: select::annotation(volume, ACCEPT_DATA_LOSS)

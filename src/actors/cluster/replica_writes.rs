@@ -154,5 +154,5 @@ pub(super) fn is_replica(store: &Store, node: &str) -> bool {
 /// The entries of a ConfigMap of `kube-system` in the local replica; none if it is missing or cannot be decoded.
 pub(super) fn read_entries(store: &Store, name: &str) -> Entries {
     let record = store.get(&ObjectKey::new(id::CONFIG_MAPS, cluster_config::NAMESPACE, name));
-    record.and_then(|record| cluster_config::page(&record).ok()).map(|page| page.entries).unwrap_or_default()
+    record.and_then(|record| cluster_config::page(&record).ok()).map_or_default(|page| page.entries)
 }

@@ -57,7 +57,7 @@ pub fn index_volumes(backups: &[BackupManifest], cluster: Option<&str>) -> Index
         for saved in backup.volumes.iter().filter(|saved| !holds_images(&saved.name)) {
             let volume = volumes.entry(saved.name.clone()).or_default();
             volume.claim.clone_from(&saved.claim);
-            let data = saved.content.data.as_ref().map(data_id).unwrap_or_default();
+            let data = saved.content.data.as_ref().map_or_default(data_id);
             volume.backups.push((Timestamp::parse(&saved.time).unwrap_or_default(), backup.id.clone(), data));
         }
     }

@@ -26,7 +26,7 @@ pub struct DnsProbe {
 #[async_trait]
 impl EdgeProbe for DnsProbe {
     async fn is_serving(&self, node: &str) -> bool {
-        let ranges = self.cache.snapshot().nodes().get(node).map(|entry| entry.pod_cidrs).unwrap_or_default();
+        let ranges = self.cache.snapshot().nodes().get(node).map_or_default(|entry| entry.pod_cidrs);
         let range = ranges.into_iter().flatten().find(|range| range.family() == self.family);
         let Some(bridge) = range.and_then(|range| range.nth(1)) else { return false };
         let mut nonce = [0; 8];

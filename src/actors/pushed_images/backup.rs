@@ -169,7 +169,7 @@ impl ImageJobs {
     ) -> JobResult<Vec<String>> {
         let blobs = image.blobs();
         let present = current.images.iter().find(|present| is_same(present, image));
-        for holder in present.map(|present| present.nodes.clone()).unwrap_or_default() {
+        for holder in present.map_or_default(|present| present.nodes.clone()) {
             if self.images.candidates().contains(&holder)
                 && self.images.missing_on(&holder, &current.owner, &blobs).await.is_ok_and(|missing| missing.is_empty())
             {

@@ -109,7 +109,7 @@ impl Handler<SweepCalls> for SweepArbiter {
         }
         let stored =
             StoredCatalog::of_owner(store, &request.owner).map_err(|status| Rejection::Failed(status.message))?;
-        let catalog = stored.map(|stored| stored.catalog).unwrap_or_default();
+        let catalog = stored.map_or_default(|stored| stored.catalog);
         let listed = catalog.blob_sizes();
         let view = self.0.mesh.view().borrow().clone();
         let retained: BTreeSet<String> =

@@ -358,7 +358,7 @@ impl SettingsSync {
             return Ok(());
         }
         let known = read(&self.store);
-        let stored = known.as_ref().map(|(config_map, ..)| StoredSettings::read(config_map)).unwrap_or_default();
+        let stored = known.as_ref().map_or_default(|(config_map, ..)| StoredSettings::read(config_map));
         let mut next = stored.reconciled(&self.started.fixed, &self.voters().unwrap_or_default());
         // The cluster was founded with encryption, or its ConfigMap was deleted.
         if known.is_none() && self.base.live().current().network.wireguard.is_enabled {

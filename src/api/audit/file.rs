@@ -184,11 +184,11 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// Ends a line that a power loss cut off, so that the next event can be parsed. Returns the new length.
 fn end_last_line(file: &mut File, length: u64) -> io::Result<u64> {
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if length > 0 {
         file.read_at(&mut last, length - 1)?;
     }
-    if last == [b'\n'] {
+    if last == *b"\n" {
         return Ok(length);
     }
     file.write_all(b"\n").map(|()| length + 1)

@@ -142,7 +142,7 @@ async fn log_out(service: &Service, mut head: Parts, peer: &Peer) -> Result<Resp
     {
         // Only for the audit log: a session whose token has expired must end too.
         set_bearer(&mut head.headers, &session.credential.token)?;
-        let audit = identify(service, head, peer).await.map(|incoming| incoming.audit).unwrap_or_default();
+        let audit = identify(service, head, peer).await.map_or_default(|incoming| incoming.audit);
         let result = deadline::within(WRITE_TIMEOUT, Box::pin(store.log_out(&session))).await;
         audit.set_result(200, &result);
         result?;

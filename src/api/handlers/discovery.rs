@@ -193,7 +193,7 @@ impl Entries {
         }
         let fingerprint = name.fingerprint(catalog);
         let same = self.by_name.get(&name).filter(|entry| fingerprint.is_some() && entry.fingerprint == fingerprint);
-        same.map(|entry| Arc::clone(&entry.document)).unwrap_or_default()
+        same.map_or_default(|entry| Arc::clone(&entry.document))
     }
 }
 

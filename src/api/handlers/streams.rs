@@ -38,7 +38,7 @@ impl OpenStreams {
             share: self.shares.take(&incoming.caller.identity, 1)?,
             gauge: self.metrics.hold_stream(),
             stop: self.stop_token(incoming),
-            closing: incoming.peer.closing.as_ref().map(CancellationToken::child_token).unwrap_or_default(),
+            closing: incoming.peer.closing.as_ref().map_or_default(CancellationToken::child_token),
             request: None,
             sessions: self.sessions.clone(),
             audit: incoming.audit.clone(),

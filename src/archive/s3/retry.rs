@@ -160,7 +160,7 @@ fn classify(status: StatusCode, body: &str, region: Option<&str>) -> AttemptErro
         _ => io::ErrorKind::Other,
     };
     let advice = if status.is_redirection() {
-        let region = region.map(|region| format!(" ({region:.32})")).unwrap_or_default();
+        let region = region.map_or_default(|region| format!(" ({region:.32})"));
         format!("; use the endpoint of the bucket's region{region}")
     } else if code == "InvalidObjectState" {
         "; restore the repository's objects from their archive storage class".into()

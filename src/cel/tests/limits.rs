@@ -130,7 +130,7 @@ fn constant_regular_expressions_share_a_limit_that_failures_use_too() {
     let mut patterns = Patterns::with_work_limit(6 << 20);
     let mut compile = |pattern: &str| {
         let compiled = Env::new().compile_with(&format!("'a'.matches('{pattern}')"), &mut patterns);
-        compiled.err().map(|error| error.to_string()).unwrap_or_default()
+        compiled.err().map_or_default(|error| error.to_string())
     };
     assert_eq!(compile("known"), "");
     assert!(compile("(").contains("invalid matches argument"));

@@ -16,7 +16,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pods of one workload, or of all.
 pub async fn pods(api: &NodeApi, app: Option<&str>) -> Result<Vec<PodRecord>, String> {
-    let selector = app.map(|app| format!("?labelSelector=app%3D{app}")).unwrap_or_default();
+    let selector = app.map_or_default(|app| format!("?labelSelector=app%3D{app}"));
     let list = api.get(&format!("{}{selector}", path("v1", "pods"))).await?;
     Ok(items(&list, "items").iter().map(pod_record).collect())
 }

@@ -32,7 +32,7 @@ impl<'a> ImageRestore<'a> {
         Self {
             hosts,
             repository: backup.map(|backup| backup.repository.clone()),
-            versions: backup.map(|backup| backup.manifest.volumes.clone()).unwrap_or_default(),
+            versions: backup.map_or_default(|backup| backup.manifest.volumes.clone()),
             saved: BTreeMap::new(),
             carried: BTreeMap::new(),
             node: String::new(),

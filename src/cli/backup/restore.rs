@@ -78,8 +78,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         // The plan for a namespace may be rejected, and that must happen before anything is paused.
         if flags.dry_run || flags.confirmation.is_needed() || namespace.is_some() {
             let preview = RestoreReport::of(&make_plan(namespace, &mut backup, &mut current, &mapping)?);
-            let preview =
-                preview.with_volumes(volumes.as_ref().map(VolumeRestore::outcomes).unwrap_or_default(), &notes);
+            let preview = preview.with_volumes(volumes.as_ref().map_or_default(VolumeRestore::outcomes), &notes);
             if flags.dry_run {
                 return preview.print(flags, &head);
             }
@@ -236,7 +235,7 @@ struct RestoreRun<'a> {
 
 impl<'a> RestoreRun<'a> {
     async fn begin(session: &'a Session, namespace: Option<&'a str>) -> Result<Self, Failure> {
-        let scope = namespace.map(|name| format!("/namespaces/{}", escape(name))).unwrap_or_default();
+        let scope = namespace.map_or_default(|name| format!("/namespaces/{}", escape(name)));
         let started = match session.client.request(request(&format!("{RESTORE}{scope}/begin"), Vec::new())?).await {
             Err(kube::Error::Api(status)) if status.code == 404 => None,
             response => Some::<RestoreStarted>(response.map_err(|error| session.explain(error))?),
@@ -339,7 +338,7 @@ impl<'a> RestoreRun<'a> {
 
     fn report_interruption(&self) {
         if self.id.is_some() {
-            let scope = self.namespace.map(|name| format!(" for namespace {name}")).unwrap_or_default();
+            let scope = self.namespace.map_or_default(|name| format!(" for namespace {name}"));
             eprintln!(
                 "the restore is incomplete and controllers stay paused{scope}: run the same command again to finish \
                  it, or `shoal restore --abandon` to resume them"

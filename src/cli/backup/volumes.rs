@@ -337,7 +337,7 @@ impl VolumeOutcome {
             (VolumeAction::Fail, false) => "fail to restore the data of",
             (VolumeAction::Fail, true) => "failed to restore the data of",
         };
-        let error = self.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+        let error = self.error.as_ref().map_or_default(|error| format!(": {error}"));
         format!("{verb} volume {} ({}) on node {}{error}", self.name, self.claim, self.node)
     }
 }

@@ -31,7 +31,7 @@ impl KubeconfigTemplate {
         let context = config.contexts.into_iter().find(|named| Some(&named.name) == config.current_context.as_ref());
         let context = context.and_then(|named| named.context);
         let namespace = context.as_ref().and_then(|context| context.namespace.clone());
-        let name = context.map(|context| context.cluster).unwrap_or_default();
+        let name = context.map_or_default(|context| context.cluster);
         let cluster = config.clusters.into_iter().find(|named| named.name == name).and_then(|named| named.cluster);
         Ok(Self { source, namespace, name, cluster: cluster.unwrap_or_default() })
     }

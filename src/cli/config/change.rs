@@ -208,7 +208,7 @@ fn changed(stored: &StoredSettings, assignments: &[Assignment], nodes: &[IpAddr]
 async fn nodes(session: &Session) -> Result<Vec<NodeState>, Failure> {
     let list = session.get("/api/v1/nodes", JSON).await?;
     let state = |node: &Value| {
-        let status = |field: &str| node.get("status").map(|status| items(status, field)).unwrap_or_default();
+        let status = |field: &str| node.get("status").map_or_default(|status| items(status, field));
         let is_ready = |condition: &Value| text(condition, "/type") == "Ready" && text(condition, "/status") == "True";
         let report = node.pointer("/metadata/annotations").and_then(|all| all.get(REPORT)?.as_str());
         NodeState {

@@ -166,7 +166,7 @@ fn mtu(checks: &[PathCheck]) -> Option<(&'static str, Finding)> {
 /// The standard output of `nft`; empty if it fails, which the line `nftables` reports.
 fn nft(arguments: &[&str]) -> String {
     let output = Command::new("nft").args(arguments).stdin(Stdio::null()).output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+    output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// `output` is, for example, `nftables v1.0.6 (Lester Gooch #5)`.

@@ -25,7 +25,7 @@ const MAX_NAMES: usize = 10;
 pub fn pods(settings: &NodeSettings) -> Option<String> {
     let names: Vec<String> = match local_status(settings) {
         Some(status) => {
-            let pods = status.get("pods").map(|pods| items(pods, "items")).unwrap_or_default();
+            let pods = status.get("pods").map_or_default(|pods| items(pods, "items"));
             pods.iter()
                 .map(|pod| format!("{}/{}", text(pod, "/metadata/namespace"), text(pod, "/metadata/name")))
                 .collect()
@@ -115,7 +115,7 @@ fn holds_only_replica(settings: &NodeSettings) -> bool {
 
 /// Whether `name` is a voter and all other members in the node's `status` are workers.
 fn is_only_replica(status: &Value, name: &str) -> bool {
-    let members = status.get("members").map(|members| items(members, "items")).unwrap_or_default();
+    let members = status.get("members").map_or_default(|members| items(members, "items"));
     let present = members.iter().filter(|member| text(member, "/state") != "left");
     let replicas: Vec<&Value> = present.filter(|member| text(member, "/role") != "worker").collect();
     matches!(replicas.as_slice(), [only] if text(only, "/name") == name && text(only, "/role") == "voter")
@@ -127,7 +127,7 @@ fn other_members(settings: &NodeSettings) -> Vec<String> {
     }
     let Some(members) = local_status(settings).and_then(|status| status.get("members").cloned()) else {
         let remembered = Remembered::load(&settings.data).ok().flatten();
-        return remembered.map(|remembered| remembered.peers.into_keys().collect()).unwrap_or_default();
+        return remembered.map_or_default(|remembered| remembered.peers.into_keys().collect());
     };
     let present = items(&members, "items").iter().filter(|member| text(member, "/state") != "left");
     present.map(|member| text(member, "/name")).filter(|name| *name != settings.name).collect()

@@ -80,13 +80,13 @@ fn write_flags<'a>(out: &mut String, flags: impl Iterator<Item = &'a Arg>) {
         if index == 0 {
             out.push_str("\n| Argument | Description |\n| --- | --- |\n");
         }
-        let short = flag.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+        let short = flag.get_short().map_or_default(|short| format!("-{short}, "));
         writeln!(out, "| `{short}{flag}` | {} |", describe(flag).replace('|', "\\|").replace('\n', " ")).unwrap();
     }
 }
 
 fn describe(flag: &Arg) -> String {
-    let mut text = flag.get_long_help().or(flag.get_help()).map(ToString::to_string).unwrap_or_default();
+    let mut text = flag.get_long_help().or(flag.get_help()).map_or_default(ToString::to_string);
     if flag.get_action().takes_values() {
         let values: Vec<_> = flag.get_possible_values().iter().map(|value| format!("`{}`", value.get_name())).collect();
         if !values.is_empty() {

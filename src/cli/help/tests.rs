@@ -152,7 +152,7 @@ fn namespace_is_accepted_but_not_offered_on_cluster_scoped_commands() {
 #[test]
 fn examples_in_the_help_parse() {
     for (path, command) in all_commands() {
-        let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples = command.get_after_help().map_or_default(ToString::to_string);
         for line in examples.lines().filter_map(|line| line.strip_prefix("  ")) {
             let line = line.trim_start_matches("sudo ");
             // Cut the explanation, pipes and redirections.

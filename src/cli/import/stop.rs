@@ -209,7 +209,7 @@ fn restart_failure(key: &ObjectKey, live: &Value) -> Failure {
     let writers =
         entries.filter(|entry| text(entry, "/manager") != FIELD_MANAGER && !at(entry, "/fieldsV1/f:spec").is_null());
     let last = writers.max_by_key(|&entry| text(entry, "/time"));
-    let by = last.map(|entry| format!(" (field manager {:?})", text(entry, "/manager"))).unwrap_or_default();
+    let by = last.map_or_default(|entry| format!(" (field manager {:?})", text(entry, "/manager")));
     Failure::new(format!(
         "a controller{by} started {key} again on the source; pause that controller and repeat the import"
     ))

@@ -67,7 +67,7 @@ impl UpRequest {
 
     /// The flags in the command line of an installed unit. Flags that never started a node are dropped.
     pub fn of_unit(unit: Option<&str>) -> Self {
-        Self::parse(&unit.map(unit_file::up_flags).unwrap_or_default(), Path::new("/")).unwrap_or_else(|_| {
+        Self::parse(&unit.map_or_default(unit_file::up_flags), Path::new("/")).unwrap_or_else(|_| {
             eprintln!("warning: ignoring the flags in the installed unit, because `shoal up` does not accept them");
             Self::default()
         })
@@ -180,7 +180,7 @@ fn check_existing_node(
              first run `shoal down --reset`, which keeps the local volumes and sets the store aside"
         );
     }
-    let installed = UpRequest::parse(&unit.map(unit_file::up_flags).unwrap_or_default(), Path::new("/"));
+    let installed = UpRequest::parse(&unit.map_or_default(unit_file::up_flags), Path::new("/"));
     let before = installed.and_then(|request| Ok(Settings::load(&request.sources(layout)?)?.node.data));
     if let Some(before) = before.ok().filter(|before| *before != node.data && joining::is_member(before)) {
         let before = before.display();

@@ -63,6 +63,6 @@ pub fn restart(node: &NodeSettings, timeout: Duration) -> Result<(), Failure> {
 fn journal_tail() -> String {
     let arguments = ["--unit", UNIT, "--lines", "12", "--output", "cat", "--no-pager", "--quiet"];
     let output = Command::new("journalctl").args(arguments).stdin(Stdio::null()).output();
-    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let text = output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     text.lines().map(|line| format!("\n  {line}")).collect()
 }

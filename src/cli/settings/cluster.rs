@@ -20,7 +20,7 @@ impl SettingsSchema for TableSchema {
     }
 
     fn default_of(&self, key: &str) -> String {
-        defaults::entries().iter().find(|entry| entry.key == key).map(|entry| entry.value.text()).unwrap_or_default()
+        defaults::entries().iter().find(|entry| entry.key == key).map_or_default(|entry| entry.value.text())
     }
 
     fn is_same(&self, key: &str, one: &str, other: &str) -> bool {

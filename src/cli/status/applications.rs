@@ -65,7 +65,7 @@ impl ApplicationHealth {
         }
         let mut lines = vec![format!("Apps      {headline}")];
         for Application { object, findings, .. } in broken.iter().take(MAX_LISTED) {
-            let cause = findings.first().map(|fault| one_line(&fault.message)).unwrap_or_default();
+            let cause = findings.first().map_or_default(|fault| one_line(&fault.message));
             lines.push(format!("{} in {}: {cause}", argument(object), object.namespace));
         }
         if broken.len() > MAX_LISTED {

@@ -12,11 +12,11 @@ const MAX_VOLUME_LINES: usize = 5;
 
 /// Prints the lines, if the cluster uses these features.
 pub fn print(report: &StatusReport) {
-    let backups = report.backups.as_ref().map(backup_lines).unwrap_or_default();
-    let volumes = report.volume_backups.as_ref().map(volume_lines).unwrap_or_default();
-    let images = report.pushed_images.as_ref().map(image_lines).unwrap_or_default();
-    let manifests = report.manifests.as_ref().map(manifest_lines).unwrap_or_default();
-    let certificates = report.certificates.as_ref().map(CertificateStatus::lines).unwrap_or_default();
+    let backups = report.backups.as_ref().map_or_default(backup_lines);
+    let volumes = report.volume_backups.as_ref().map_or_default(volume_lines);
+    let images = report.pushed_images.as_ref().map_or_default(image_lines);
+    let manifests = report.manifests.as_ref().map_or_default(manifest_lines);
+    let certificates = report.certificates.as_ref().map_or_default(CertificateStatus::lines);
     for (label, lines) in [
         ("Backups", backups),
         ("Volumes", volumes),

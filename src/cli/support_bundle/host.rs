@@ -84,7 +84,7 @@ fn settings(data: &Path) -> Result<String, Failure> {
 /// One field of the status on the local socket, which every node serves without a quorum or a kubeconfig.
 async fn local_status(run: PathBuf, field: &str) -> Result<String, Failure> {
     let mut status: Value = control::ask(&run, &LocalRequest::Status).await?;
-    match status.get_mut(field).map(Value::take).unwrap_or_default() {
+    match status.get_mut(field).map_or_default(Value::take) {
         Value::Null => Err(Failure::new("the node did not report it")),
         Value::String(text) => Ok(text),
         mut objects => {

@@ -226,7 +226,7 @@ async fn follow(session: &Session, started: &UpgradeOperation) -> Result<(Upgrad
 
 fn conclude(flags: &UpgradeFlags, status: &UpgradeStatus, ended: &UpgradeOperation) -> Result<ExitCode, Failure> {
     let name = ended.goal.name();
-    let advice = display::advice(status, ended).map(|advice| format!("\n{advice}")).unwrap_or_default();
+    let advice = display::advice(status, ended).map_or_default(|advice| format!("\n{advice}"));
     if flags.output.is_json() {
         std::println!("{:#}", json!(status));
     }

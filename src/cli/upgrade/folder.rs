@@ -181,7 +181,7 @@ impl<'a> ReleaseFolder<'a> {
 /// configuration needs none. The signature of `SHA256SUMS` also covers the version and the archive around the binary.
 fn host_keys() -> Vec<String> {
     let sources = Sources { environment: up::environment(), ..Sources::default() };
-    Settings::load(&sources).map(|settings| settings.node.upgrade.public_keys).unwrap_or_default()
+    Settings::load(&sources).map_or_default(|settings| settings.node.upgrade.public_keys)
 }
 
 async fn download(folder: &Url, name: &str, max_bytes: u64) -> Result<File, Failure> {

@@ -124,7 +124,8 @@ impl LoopbackProxy {
         content: &[u8],
         existing: Option<BrowserSession>,
     ) -> Result<Response<Body>, Failure> {
-        let code = serde_json::from_slice(content).map(|fields: Value| text(&fields, "/code")).unwrap_or_default();
+        let code =
+            serde_json::from_slice(content).map_or_else(|_| Default::default(), |fields: Value| text(&fields, "/code"));
         // A browser that is logged in may open a used link again, for example from its history.
         let Some(session) = self.logins.redeem(&code)?.or(existing) else {
             // Two clients know the code, and the first may have stolen it.

@@ -92,7 +92,7 @@ pub(super) async fn call(
     path: &str,
     body: Option<&Value>,
 ) -> Result<Value, kube::Error> {
-    let body = body.map(Value::to_string).unwrap_or_default().into_bytes();
+    let body = body.map_or_else(Default::default, Value::to_string).into_bytes();
     let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, JSON).body(body);
     let response = session.client.request(request.map_err(kube::Error::HttpError)?);
     tokio::time::timeout(REQUEST_TIMEOUT, response).await.map_err(|elapsed| kube::Error::Service(elapsed.into()))?

@@ -33,7 +33,7 @@ pub fn request_path(
 ) -> Result<String, String> {
     let series =
         LabelSelector::from_value(at(&metric.fields, "/metric/selector")).map_err(|error| error.to_string())?;
-    let series = escape(&series.map(|selector| selector.to_string()).unwrap_or_default());
+    let series = escape(&series.map_or_default(|selector| selector.to_string()));
     let name = escape(&metric.name);
     let pods = escape(pods);
     let rest = match metric.source {

@@ -112,7 +112,7 @@ pub(super) fn lasting_containers(pod: &Pod) -> impl Iterator<Item = (&str, Optio
 
 fn is_initializing(pod: &Pod, value: &PodValue, established: Option<Timestamp>, now: Timestamp) -> bool {
     let (Some(ready), Some(started)) = (readiness::condition(pod, "Ready"), start_time(pod)) else { return true };
-    let changed = ready.last_transition_time.as_ref().map(|time| Timestamp::from(time.0)).unwrap_or_default();
+    let changed = ready.last_transition_time.as_ref().map_or_default(|time| Timestamp::from(time.0));
     if started + CPU_INITIALIZATION_PERIOD <= now {
         return ready.status == "False" && started + INITIAL_READINESS_DELAY > changed;
     }

@@ -170,7 +170,7 @@ fn changes_entries(namespace: &Object, object: &Object, snapshot: &Snapshot) -> 
     } else {
         // The pods of an earlier template need an entry once their workload has one without violations.
         let pod = snapshot.owned_by(object.uid()).find(|owned| owned.key.is(id::PODS));
-        pod.map(|pod| entries_of(pod, &config, snapshot)).unwrap_or_default()
+        pod.map_or_default(|pod| entries_of(pod, &config, snapshot))
     };
     !needed.is_empty() && !ExemptPod::read_all(namespace).is_superset(&BTreeSet::from_iter(needed))
 }

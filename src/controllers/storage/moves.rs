@@ -180,7 +180,7 @@ fn move_pod(pod: &Object, snapshot: &Snapshot) -> MovePod {
         uid: pod.uid().to_owned(),
         node: pod.pod_node().map(str::to_owned),
         is_terminating: pod.is_terminating(),
-        grace: pod.view::<Pod>().map(|pod| containers::grace(&pod)).unwrap_or_default(),
+        grace: pod.view::<Pod>().map_or_default(|pod| containers::grace(&pod)),
         obstacle: users::obstacle(pod, snapshot),
     }
 }

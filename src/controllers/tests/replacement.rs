@@ -70,7 +70,7 @@ impl Drain {
     fn verdict(&self, pod: &ObjectKey) -> String {
         let pod = self.cluster.value(pod);
         let found = list(&pod, "/status/conditions").iter().find(|one| one["type"] == READY);
-        found.map(|one| format!("{}: {}", text(one, "/status"), text(one, "/message"))).unwrap_or_default()
+        found.map_or_default(|one| format!("{}: {}", text(one, "/status"), text(one, "/message")))
     }
 
     fn ready_pods(&self) -> usize {

@@ -108,7 +108,7 @@ impl<'a> NetworkState<'a> {
     }
 
     pub(super) fn paths(&self, route: &ObjectKey) -> &[ServedPath] {
-        self.paths.get(route).map(Vec::as_slice).unwrap_or_default()
+        self.paths.get(route).map_or_default(Vec::as_slice)
     }
 
     /// The paths of a route whose backend has this name.

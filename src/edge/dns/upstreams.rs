@@ -84,7 +84,7 @@ impl Upstreams {
     /// The search domains in the `resolv.conf`.
     pub fn search_domains(&mut self, now: Instant) -> Vec<String> {
         self.reload(now);
-        self.file.as_ref().map(|file| file.search_domains.clone()).unwrap_or_default()
+        self.file.as_ref().map_or_default(|file| file.search_domains.clone())
     }
 
     fn reload(&mut self, now: Instant) {

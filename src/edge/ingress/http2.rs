@@ -60,7 +60,7 @@ impl Body for LingeringBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map(Body::size_hint).unwrap_or_default()
+        self.0.as_ref().map_or_default(Body::size_hint)
     }
 }
 

@@ -290,7 +290,7 @@ impl UpstreamBody {
 
     pub fn size_hint(&self) -> SizeHint {
         match self {
-            Self::Http1(pooled) => pooled.call.as_ref().map(|call| call.size_hint()).unwrap_or_default(),
+            Self::Http1(pooled) => pooled.call.as_ref().map_or_default(|call| call.size_hint()),
             Self::Http2(body) => body.size_hint(),
         }
     }

@@ -62,7 +62,7 @@ impl StopStep {
             uid: text(live, "/metadata/uid").to_owned(),
             phase: self.phase,
             serves_webhook: self.serves_webhook,
-            namespaces: earlier.map(|record| record.namespaces).unwrap_or_default(),
+            namespaces: earlier.map_or_default(|record| record.namespaces),
             managers: managers_of(&desired, &fields),
             fields,
         };

@@ -91,7 +91,7 @@ impl KubeletCertificate {
 
     /// The addresses in the installed certificate.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
-        self.installed.read().as_ref().map(|(_, certificate)| certificate.leaf.addresses.clone()).unwrap_or_default()
+        self.installed.read().as_ref().map_or_default(|(_, certificate)| certificate.leaf.addresses.clone())
     }
 
     /// Whether the installed certificate is from the signing CA, and less than `fraction` of its lifetime has passed.

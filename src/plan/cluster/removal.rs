@@ -282,7 +282,7 @@ mod tests {
             ("a", "", "a", "only voter"),
             ("a", "!b", "a", "only voter"),
         ] {
-            let found = check(node, &replicas(voters, standbys)).err().map(|why| why.to_string()).unwrap_or_default();
+            let found = check(node, &replicas(voters, standbys)).err().map_or_default(|why| why.to_string());
             let case = format!("{node} of {voters} and {standbys}: {found}");
             assert!(found.contains(refusal) && found.is_empty() == refusal.is_empty(), "{case}");
         }

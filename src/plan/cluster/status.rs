@@ -351,8 +351,8 @@ impl NodeSummary {
                 format!("{}: {}", reason.unwrap_or_default(), message.unwrap_or_default())
             }),
             pressure: pressure.map(|condition| condition.type_.clone()).collect(),
-            runtime: info.map(|info| info.container_runtime_version.clone()).unwrap_or_default(),
-            kernel: info.map(|info| info.kernel_version.clone()).unwrap_or_default(),
+            runtime: info.map_or_default(|info| info.container_runtime_version.clone()),
+            kernel: info.map_or_default(|info| info.kernel_version.clone()),
         }
     }
 }

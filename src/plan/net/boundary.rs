@@ -128,7 +128,7 @@ pub fn exemptions(snapshot: &Snapshot) -> Vec<String> {
 /// The content of the settings' ConfigMap; empty if `snapshot` lacks it.
 pub fn stored_settings(snapshot: &Snapshot) -> StoredSettings {
     let config_map = snapshot.get(&settings::key()).and_then(|object| object.value().ok());
-    config_map.map(|config_map| StoredSettings::read(&config_map)).unwrap_or_default()
+    config_map.map_or_default(|config_map| StoredSettings::read(&config_map))
 }
 
 fn has_label(namespace: &Object) -> bool {

@@ -91,7 +91,7 @@ impl WakePolicy {
     /// The policies as if a pod of the workload ran on `node`. The pod gets the network address of the node's pod range,
     /// which no real pod has and which `ipBlock` peers match like a real one.
     pub fn new(snapshot: &Snapshot, node: &str, namespace: &str, hold: &ServiceHold) -> Self {
-        let ranges = snapshot.nodes().get(node).map(|entry| entry.pod_cidrs).unwrap_or_default();
+        let ranges = snapshot.nodes().get(node).map_or_default(|entry| entry.pod_cidrs);
         let pod = FALLBACK_ADDRESSES.map(|fallback| {
             let mut networks = ranges.iter().flatten().map(Cidr::network);
             networks.find(|network| network.is_ipv4() == fallback.is_ipv4()).unwrap_or(fallback)

@@ -97,7 +97,7 @@ impl TunnelReport {
 
     /// Describes the path to `peer` in one line.
     pub fn describe(&self, peer: &PeerTunnel, now: Timestamp) -> String {
-        let problem = peer.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+        let problem = peer.problem.as_ref().map_or_default(|problem| format!("; {problem}"));
         let path = match peer.path {
             TunnelPath::Direct => "direct".to_owned(),
             TunnelPath::Relayed => format!("relayed by {}", peer.relay.as_deref().unwrap_or("a voter")),
@@ -123,7 +123,7 @@ impl TunnelReport {
         let mut down = self.peers.iter().filter(|peer| peer.lacks_path() && is_ready(&peer.node));
         let first = down.next()?;
         let others = join_names(down.map(|peer| peer.node.as_str()).collect());
-        let others = others.map(|names| format!(". It also has none to {names}")).unwrap_or_default();
+        let others = others.map_or_default(|names| format!(". It also has none to {names}"));
         Some(format!("node {} has no WireGuard path to {}: {}{others}", self.node, first.node, self.remedy(first)))
     }
 

@@ -110,7 +110,7 @@ pub fn delegates(snapshot: &Snapshot, namespace: &str, binding: &RoleBinding) ->
 /// The stored cluster settings, by key.
 pub fn stored_settings(snapshot: &Snapshot) -> settings::SettingValues {
     let config_map = snapshot.get(&settings::key()).and_then(|stored| stored.value().ok());
-    config_map.map(|stored| settings::StoredSettings::read(&stored).values).unwrap_or_default()
+    config_map.map_or_default(|stored| settings::StoredSettings::read(&stored).values)
 }
 
 /// Whether an administrator has chosen the level of all unlabelled namespaces, even if it is `privileged`.

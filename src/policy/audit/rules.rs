@@ -123,7 +123,7 @@ impl AuditSelection {
 impl AuditPolicy {
     /// Returns what to record. The level is `None` if no rule matches.
     pub fn select(&self, request: &AuditAttributes<'_>) -> AuditSelection {
-        self.rules.iter().find(|rule| rule.matches(request)).map(|rule| rule.selection).unwrap_or_default()
+        self.rules.iter().find(|rule| rule.matches(request)).map_or_default(|rule| rule.selection)
     }
 }
 

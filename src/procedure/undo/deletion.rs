@@ -144,7 +144,7 @@ pub fn with_volumes<'a>(
         }
     }
     let member = |(entry, relation): (&HistoryEntry, MemberRelation)| {
-        let related = by_claim.get(entry.header.uid.as_str()).map(Vec::as_slice).unwrap_or_default();
+        let related = by_claim.get(entry.header.uid.as_str()).map_or_else(Default::default, Vec::as_slice);
         pair_with_volume(entry, relation, related)
     };
     entries.map(member).collect()

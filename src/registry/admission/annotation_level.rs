@@ -59,7 +59,7 @@ fn find_added<'a>(old: Option<&Value>, new: &'a Value) -> Option<&'a str> {
     if !list(new, "/metadata/ownerReferences").is_empty() {
         return None;
     }
-    let known = old.map(gated_keys).unwrap_or_default();
+    let known = old.map_or_default(gated_keys);
     gated_keys(new).into_iter().find(|key| !known.contains(key))
 }
 

@@ -100,7 +100,7 @@ impl ClaimStatusAuthorization {
             }
         }
         let denial = actions.first().and_then(|action| Decision::no_opinion().enforce(action).err());
-        Err(denial.map(|status| status.message).unwrap_or_default())
+        Err(denial.map_or_default(|status| status.message))
     }
 }
 

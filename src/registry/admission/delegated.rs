@@ -192,7 +192,7 @@ fn read_config(snapshot: &Snapshot, request: &AdmissionRequest<'_>) -> Option<Po
     if !ClosedDefault::PodSecurity.is_in_force(snapshot) {
         return None;
     }
-    let config = snapshot.input::<PodSecuritySettings>().map(|settings| settings.0.clone()).unwrap_or_default();
+    let config = snapshot.input::<PodSecuritySettings>().map_or_default(|settings| settings.0.clone());
     // The replica is newer than the snapshot, and a label must apply to the administrator's next request.
     let namespace = read_stored(request, &ObjectKey::new(id::NAMESPACES, "", request.namespace)).unwrap_or_default();
     let is_decided = at(&namespace, "/metadata/labels").get(ENFORCE_LABEL).is_some()

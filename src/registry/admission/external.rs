@@ -135,7 +135,8 @@ impl<'a> ExternalRequest<'a> {
         let host = Host { external: self, matched, undecided: UndecidedChecks::default() };
         let inputs = ExpressionInputs { object, old, params, host: &host };
         let mut effort = Effort::limited(self.inline_cost.load(Ordering::Relaxed));
-        let trial = Some(work(&inputs, &mut effort)).filter(|_| !effort.is_exceeded());
+        let outcome = work(&inputs, &mut effort);
+        let trial = (!effort.is_exceeded()).then_some(outcome);
         self.inline_cost.store(effort.remaining(), Ordering::Relaxed);
         if let Some(result) = trial {
             debug_assert!(host.undecided.is_empty(), "an access check costs more than a trial may");

@@ -98,7 +98,7 @@ fn ports_of(
     };
     let of_template = |template: &PodTemplateSpec| {
         let labels = template.metadata.as_ref().and_then(|metadata| metadata.labels.as_ref());
-        template.spec.as_ref().filter(|_| is_selected(labels)).map(of_spec).unwrap_or_default()
+        template.spec.as_ref().filter(|_| is_selected(labels)).map_or_default(of_spec)
     };
     Some(if object.key.is(id::PODS) {
         of_spec(object.view::<Pod>().ok()?.spec.as_ref()?)

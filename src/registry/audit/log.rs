@@ -101,7 +101,7 @@ impl AuditLog {
         target: Option<AuditTarget<'a>>,
     ) -> Option<SelectedRequest<'a>> {
         let log = self.0.get()?;
-        let groups = user.map(|user| user.groups.as_slice()).unwrap_or_default();
+        let groups = user.map_or_default(|user| user.groups.as_slice());
         let attributes = AuditAttributes { user: user.map(|user| &*user.user), groups, verb, path, target };
         let mut selection = log.policy.select(&attributes);
         if selection.level > AuditLevel::Metadata && redact::has_credentials(&attributes) {
@@ -123,7 +123,7 @@ impl AuditLog {
 
     /// The buffers of the sinks.
     pub fn buffers(&self) -> &[Arc<EventBuffer>] {
-        self.0.get().map(|log| log.output.buffers.as_slice()).unwrap_or_default()
+        self.0.get().map_or_default(|log| log.output.buffers.as_slice())
     }
 
     /// The number of events, including those that a sink dropped.

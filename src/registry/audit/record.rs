@@ -117,7 +117,7 @@ impl AuditRecord {
 
     /// The sink for the request's annotations.
     pub fn annotations(&self) -> AuditAnnotations {
-        self.0.as_ref().map(|shared| shared.annotations.clone()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|shared| shared.annotations.clone())
     }
 
     /// Writes an event now, unless the policy omits `stage`.

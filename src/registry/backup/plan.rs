@@ -200,9 +200,7 @@ impl RestorePlan {
         match (adapted.as_ref().or(saved), current) {
             (Some(saved), Some(current)) if saved.value == current.value => self.totals.same += 1,
             // If a new cluster does not have the object yet, its controller creates it in the right range.
-            (Some(saved), _)
-                if keeps_service_range(&key, || (parse(saved), current.map(parse).unwrap_or_default())) =>
-            {
+            (Some(saved), _) if keeps_service_range(&key, || (parse(saved), current.map_or_default(parse))) => {
                 self.totals.own += 1;
             }
             (Some(only), None) | (None, Some(only)) if key.is(id::IP_ADDRESSES) && is_builtin_address(&parse(only)) => {
@@ -231,7 +229,7 @@ impl RestorePlan {
 
     /// The cluster settings as the server restores them, if they differ from those of the backup.
     fn keep_encryption(&mut self, saved: &Object, current: Option<&Object>) -> Option<Object> {
-        let adapted = settings::keep_encryption(&parse(saved), &current.map(parse).unwrap_or_default())?;
+        let adapted = settings::keep_encryption(&parse(saved), &current.map_or_default(parse))?;
         if settings::is_encrypted(&settings::StoredSettings::read(&parse(saved)).values) {
             let note = "network.encryption is on in the backup and off here; a restore first turns it on, unless \
                         --accept-plain-text is given";

@@ -225,7 +225,7 @@ impl Applier<'_> {
         let mark = store.get(&mark_key()).filter(|mark| self.id.is_some_and(|id| id.0 == mark.modified.0));
         let is_import = mark.as_ref().is_some_and(|mark| import_of(&parse(&mark.value).unwrap_or_default()).is_some());
         // Without its mark, the batch fails at the commit.
-        let scope = mark.map(|mark| scope_of(&mark.value)).unwrap_or_default();
+        let scope = mark.map_or_default(|mark| scope_of(&mark.value));
         for RestoreWrite { key, value } in writes {
             let expect = if is_import {
                 import::check_write(store, key, value.as_deref())?

@@ -93,7 +93,7 @@ impl UndoSession<'_> {
             };
             return Ok(UndoReport::new(None, request.dry_run, vec![object]));
         }
-        let mut detail = request.revision.map(|revision| format!(" with revision {revision}")).unwrap_or_default();
+        let mut detail = request.revision.map_or_default(|revision| format!(" with revision {revision}"));
         let is_live = self.registry.store().get(&key).is_some();
         if is_live
             && request.revision.is_none()

@@ -165,7 +165,7 @@ impl<'a> UndoSession<'a> {
 
     /// Writes the PersistentVolume of the user's claim as the controller that provisioned it.
     pub(super) async fn write_volume(&self, write: UndoWrite<'_>) -> Result<(), Status> {
-        debug_assert!(write.target.resource.id == id::PERSISTENT_VOLUMES);
+        debug_assert_eq!(write.target.resource.id, id::PERSISTENT_VOLUMES);
         self.write_as(Identity::controller(VOLUME_CONTROLLER), Ok(()), write).await
     }
 

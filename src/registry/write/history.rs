@@ -100,7 +100,7 @@ impl WriteContext<'_> {
     pub fn entry_of_deletion(&self, record: &Record, object: &Value) -> Option<Op> {
         let key = self.recorded_key().filter(|_| !is_terminating(record, object))?;
         let namespace = self.namespace();
-        let controller = Some(self.identity.manager_name()).filter(|_| self.identity.is_controller());
+        let controller = self.identity.is_controller().then(|| self.identity.manager_name());
         let cause = match controller {
             _ if namespace.as_ref().is_some_and(|namespace| namespace.is_terminating()) => DeletionCause::Namespace,
             Some(CRD_CONTROLLER) => DeletionCause::Definition,

@@ -64,7 +64,7 @@ pub fn sandbox(record: &CriPodRecord, attempt: u32, owner: &OwnerLabel) -> PodSa
             attempt,
         }),
         // A pod on the host's network has the host's UTS namespace.
-        hostname: spec.network_namespace.as_ref().map(|_| spec.hostname.clone()).unwrap_or_default(),
+        hostname: spec.network_namespace.as_ref().map_or_default(|_| spec.hostname.clone()),
         log_directory: String::new(),
         labels,
         linux: Some(LinuxPodSandboxConfig {
@@ -258,7 +258,7 @@ fn mount(mount: &Mount, sandbox: &PodRuntimeSpec) -> CriMount {
         gid_mappings: ids,
         recursive_read_only: mount.read_only && mount.read_only_below,
         image: mount.image.as_ref().map(|image| named_image(&image.image_id, &image.reference)),
-        image_sub_path: mount.image.as_ref().map(|image| text(&image.sub_path)).unwrap_or_default(),
+        image_sub_path: mount.image.as_ref().map_or_default(|image| text(&image.sub_path)),
     }
 }
 

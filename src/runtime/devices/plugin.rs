@@ -104,7 +104,7 @@ impl DevicePlugin {
         let request = PreferredAllocationRequest { containers: vec![container] };
         let response: DeviceIdsByContainer =
             self.socket.call("/v1beta1.DevicePlugin/GetPreferredAllocation", request).await?;
-        Ok(response.containers.into_iter().next().map(|container| container.ids).unwrap_or_default())
+        Ok(response.containers.into_iter().next().map_or_default(|container| container.ids))
     }
 
     pub async fn allocate(&self, ids: &[String]) -> Result<DeviceGrant, Error> {

@@ -64,5 +64,5 @@ fn report(site: &Site, name: &str) -> Option<TaskReport> {
 
 fn reports(site: &Site) -> Vec<TaskReport> {
     // A report reads the clock of the process's runtime.
-    site.process.as_ref().map(|process| process.machine.inside(|| process.tasks.report())).unwrap_or_default()
+    site.process.as_ref().map_or_default(|process| process.machine.inside(|| process.tasks.report()))
 }

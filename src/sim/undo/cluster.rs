@@ -292,11 +292,11 @@ impl ModelCluster {
 
     pub fn saved(&self, entry: &HistoryEntry) -> Value {
         let saved = self.history.iter().find(|saved| saved.0.revision == entry.revision);
-        saved.map(|saved| Value::clone(&saved.1)).unwrap_or_default()
+        saved.map_or_default(|saved| Value::clone(&saved.1))
     }
 
     pub fn get(&self, key: &ObjectKey) -> Value {
-        self.objects.get(key).map(|object| Value::clone(object)).unwrap_or_default()
+        self.objects.get(key).map_or_default(|object| Value::clone(object))
     }
 
     pub fn referenced_owners(&self) -> BTreeSet<String> {

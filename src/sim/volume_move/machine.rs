@@ -202,7 +202,7 @@ impl VolumeDisk {
     fn begin(&mut self, node: &str, seen: &ModelVolume, transfer: &mut ModelStream, planted: &str) {
         use Operation::{AwaitEnd, Mark, Report, ReportComplete, Unmark};
         const READY: Operation = Report(MoveProgress::Ready { pass_ms: 1 });
-        self.id = seen.record.as_ref().map(|record| record.id.clone()).unwrap_or_default();
+        self.id = seen.record.as_ref().map_or_default(|record| record.id.clone());
         self.task = match self.plan(node, seen, planted) {
             Some(NodeMoveTask::Send) => {
                 let copy = [Report(MoveProgress::Verifying), Operation::Open, Operation::AwaitAcceptance, READY];

@@ -104,6 +104,7 @@ fn blank_network() -> NetworkSettings {
         node_prefix: Default::default(),
         cloud: Default::default(),
         vxlan_port: 0,
+        routed_from: Vec::new(),
         wireguard: Default::default(),
         routing: Default::default(),
         vxlan_sources: Vec::new(),

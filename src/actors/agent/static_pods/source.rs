@@ -52,7 +52,7 @@ pub fn child(parts: StaticPodServices, directory: Option<PathBuf>, data: &Path) 
 
 async fn follow(parts: &StaticPodServices, path: Option<PathBuf>, stored: StaticPodSet) -> Result<(), TaskError> {
     let mut directory = path.clone().map(|path| ManifestDirectory::new(path, parts.node.name.clone()));
-    let mut stored = Some(stored).filter(|_| parts.static_pods.state.lock().set.is_none());
+    let mut stored = parts.static_pods.state.lock().set.is_none().then_some(stored);
     let mut reported = BTreeSet::new();
     let began = Instant::now();
     loop {

@@ -40,7 +40,7 @@ impl RotationState {
     /// # Errors
     /// If the stored request cannot be decoded.
     pub fn read(config: &ClusterConfig, bundle: &Bundle, snapshot: &Snapshot, view: &View) -> Result<Self, Status> {
-        let entries = config.read(id::CONFIG_MAPS, ROTATION)?.map(|page| page.entries).unwrap_or_default();
+        let entries = config.read(id::CONFIG_MAPS, ROTATION)?.map_or_default(|page| page.entries);
         let is_current = entries.get(REPLACES) == Some(&bundle.signing().to_string());
         let seconds = entries.get(OVERLAP_SECONDS).filter(|_| is_current).and_then(|text| text.parse().ok());
         let nodes = holdings(snapshot);

@@ -10,7 +10,7 @@ use shoal_store::Store;
 /// The record in the ConfigMap `name` of the local replica.
 pub fn read(store: &Store, name: &str) -> BackupHistory {
     let record = store.get(&ObjectKey::new(id::CONFIG_MAPS, cluster_config::NAMESPACE, name));
-    record.and_then(|record| cluster_config::page(&record).ok()).map(|page| parse(&page.entries)).unwrap_or_default()
+    record.and_then(|record| cluster_config::page(&record).ok()).map_or_default(|page| parse(&page.entries))
 }
 
 /// Changes a record with compare-and-swap. A cluster without that schedule gets no ConfigMap.
@@ -19,14 +19,14 @@ pub async fn update(
     name: &str,
     change: impl Fn(&mut BackupHistory) + Send + Sync,
 ) -> Result<(), Status> {
-    let before = config.read(id::CONFIG_MAPS, name)?.map(|page| parse(&page.entries)).unwrap_or_default();
+    let before = config.read(id::CONFIG_MAPS, name)?.map_or_default(|page| parse(&page.entries));
     let mut after = before.clone();
     change(&mut after);
     if after == before {
         return Ok(());
     }
     let update = |entries: Option<&Entries>| {
-        let mut history = entries.map(parse).unwrap_or_default();
+        let mut history = entries.map_or_default(parse);
         change(&mut history);
         let text = serde_json::to_string(&history).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Entries::from([(KEY.to_owned(), text)]))

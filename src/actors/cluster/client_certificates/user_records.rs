@@ -76,7 +76,7 @@ impl UserRecords {
         for name in (0..RECORD_SHARDS).map(shard_name) {
             if self.0.read(id::CONFIG_MAPS, &name)?.is_some() {
                 let prune = |known: Option<&Entries>| {
-                    Ok::<_, Status>(known.map(|known| UserRecord::prune(known, now)).unwrap_or_default())
+                    Ok::<_, Status>(known.map_or_default(|known| UserRecord::prune(known, now)))
                 };
                 self.0.change(id::CONFIG_MAPS, &name, prune).await?;
             }
@@ -93,7 +93,7 @@ impl UserRecords {
     }
 
     fn shard(&self, shard: u8, now: Timestamp) -> Result<Vec<UserRecord>, Status> {
-        let entries = self.0.read(id::CONFIG_MAPS, &shard_name(shard))?.map(|page| page.entries).unwrap_or_default();
+        let entries = self.0.read(id::CONFIG_MAPS, &shard_name(shard))?.map_or_default(|page| page.entries);
         Ok(UserRecord::read_all(&entries, now).map(|(_, record)| record).collect())
     }
 }

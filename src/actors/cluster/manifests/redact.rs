@@ -12,7 +12,7 @@ const UNKNOWN_ANCHOR: &str = "unknown anchor ";
 /// such as a pod template with its environment.
 pub(super) fn redact(message: &str) -> String {
     if let Some((before, rest)) = message.split_once(UNKNOWN_ANCHOR) {
-        let advice = rest.rsplit_once("';").map(|(_, advice)| format!(";{advice}")).unwrap_or_default();
+        let advice = rest.rsplit_once("';").map_or_default(|(_, advice)| format!(";{advice}"));
         return format!("{before}{UNKNOWN_ANCHOR}{REDACTED}{advice}");
     }
     let mut redacted = String::new();

@@ -68,7 +68,7 @@ impl Rig {
         };
         let imported = Box::pin(futures::future::join(node, client)).await.0;
         assert_eq!(fs::read_dir(self.path("volumes/.staging")).map_or(0, Iterator::count), 0);
-        let error = imported.err().map(|error| error.to_string()).unwrap_or_default();
+        let error = imported.err().map_or_default(|error| error.to_string());
         error.split(';').next().unwrap().to_owned()
     }
 

@@ -112,8 +112,8 @@ impl StartSettings {
             link: Arc::new(link),
             api,
             drain: core.service.drain.clone(),
-            held: core.stopping.as_ref().map(|stopping| stopping.address.held.clone()).unwrap_or_default(),
-            handover_ended: core.stopping.as_ref().map(|stopping| stopping.address.ended.clone()).unwrap_or_default(),
+            held: core.stopping.as_ref().map_or_default(|stopping| stopping.address.held.clone()),
+            handover_ended: core.stopping.as_ref().map_or_default(|stopping| stopping.address.ended.clone()),
         };
         task.child()
     }

@@ -208,7 +208,7 @@ impl LoginClient {
     async fn fetch(&self, request: reqwest::RequestBuilder) -> Result<(StatusCode, Value), TokenExchangeError> {
         let failed = |error: reqwest::Error| {
             let chain = std::iter::successors(Some(&error as &dyn std::error::Error), |error| (*error).source());
-            let cause = chain.last().map(ToString::to_string).unwrap_or_default();
+            let cause = chain.last().map_or_default(ToString::to_string);
             TokenExchangeError::Unavailable(format!("failed to reach the issuer {}: {cause}", self.issuer))
         };
         let mut response = request.header(ACCEPT, "application/json").send().await.map_err(failed)?;

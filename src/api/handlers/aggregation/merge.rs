@@ -132,7 +132,7 @@ impl RemoteDocuments {
         if let Some(Value::Array(entries)) = document.get_mut(field) {
             for group in self.0.iter().map(|(api, _)| api.group.as_str()).collect_tree::<BTreeSet<_>>() {
                 let local = entries.iter().position(|entry| text(entry, name_pointer) == group);
-                let local = local.map(|at| entries.remove(at)).unwrap_or_default();
+                let local = local.map_or_default(|at| entries.remove(at));
                 let rank = (Reverse(self.group_priority(catalog, group)), group);
                 let mut names = entries.iter().map(|entry| text(entry, name_pointer));
                 let next = names.position(|other| (Reverse(self.group_priority(catalog, other)), other) > rank);

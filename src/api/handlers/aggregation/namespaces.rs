@@ -285,7 +285,7 @@ fn error_message(body: &[u8]) -> String {
     struct Failure {
         message: String,
     }
-    let message = serde_json::from_slice::<Failure>(body).map(|failure| failure.message).unwrap_or_default();
+    let message = serde_json::from_slice::<Failure>(body).map_or_default(|failure| failure.message);
     message.chars().take(MAX_MESSAGE_CHARS).collect()
 }
 

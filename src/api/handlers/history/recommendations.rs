@@ -97,7 +97,7 @@ fn declared_containers(template: &Value, demand: &BTreeMap<String, ContainerDema
 }
 
 fn container(name: &str, declared: &Value, demand: Option<&ContainerDemand>) -> Value {
-    let found = demand.map(ContainerDemand::recommend).unwrap_or_default();
+    let found = demand.map_or_default(ContainerDemand::recommend);
     let confidence = match found.cpu_millis.or(found.memory_bytes) {
         None => "None",
         Some(_) if found.history < FULL_HISTORY => "Low",

@@ -192,7 +192,7 @@ fn judge(new: &SetPod, min_ready: Duration, now: Timestamp, plan: &mut Plan) -> 
     let mut reasons =
         new.containers().filter_map(|container| container.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
     let failure = reasons.find(|reason| !matches!(*reason, "ContainerCreating" | "PodInitializing"));
-    let detail = failure.map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let detail = failure.map_or_default(|reason| format!(" ({reason})"));
     Verdict::waiting("NotReady", format!("{subject} is not Ready{detail}"))
 }
 

@@ -131,7 +131,7 @@ fn gateway_ports(gateway: &Object, snapshot: &Snapshot) -> BTreeSet<TransportPor
 fn warn_service(service: &Object, lost: &BTreeSet<TransportPort>, claims: &[Claim<'_>]) -> Option<Command> {
     let port = lost.first()?;
     let oldest = claims.iter().find(|claim| claim.ports.contains(port));
-    let user = oldest.map(|Claim { kind, object, .. }| format!(" for {kind} {}", name(object))).unwrap_or_default();
+    let user = oldest.map_or_default(|Claim { kind, object, .. }| format!(" for {kind} {}", name(object)));
     let message = format!(
         "port {} is used by the built-in proxy{user}, so the Service does not receive it on the proxy's nodes; \
          {REMEDY}, or set ingress.enabled to false",

@@ -163,7 +163,7 @@ impl<'a> Translation<'a> {
         let (protocol, name) =
             if self.route.0 == RouteKind::Udp { (Protocol::Udp, "UDP") } else { (Protocol::Tcp, "TCP") };
         let port = ports(facts).find(|port| port.port == number && port.protocol == protocol);
-        let port_name = port.map(|port| Arc::clone(&port.name)).unwrap_or_default();
+        let port_name = port.map_or_default(|port| Arc::clone(&port.name));
         let is_h2c = self.route.0 == RouteKind::Grpc || port.is_some_and(|port| port.is_h2c);
         let target = if let Some(name) = &facts.external_name {
             self.check_external_name(from, &service, name)?;
@@ -328,7 +328,7 @@ fn affinity(spec: &SessionPersistence) -> Result<CookieAffinity, String> {
     if !is_token {
         return Err(format!("{name:?} is not a valid cookie name"));
     }
-    let max_age = lifetime.map(|lifetime| format!("; Max-Age={}", lifetime.as_secs())).unwrap_or_default();
+    let max_age = lifetime.map_or_default(|lifetime| format!("; Max-Age={}", lifetime.as_secs()));
     Ok(CookieAffinity { name: name.to_owned(), attributes: format!("; Path=/; HttpOnly{max_age}") })
 }
 

@@ -132,7 +132,7 @@ impl Builder<'_> {
 
     /// Only the oldest route gets the connections.
     fn stream(&self, listener: &Listener<'_>, pattern: &str) -> Vec<RouteBackend> {
-        self.translations(listener, pattern).next().map(|mut oldest| oldest.stream_backends()).unwrap_or_default()
+        self.translations(listener, pattern).next().map_or_default(|mut oldest| oldest.stream_backends())
     }
 
     fn router(&self, listener: &Listener<'_>) -> Router {
@@ -182,7 +182,7 @@ pub fn tls_hosts(snapshot: &Snapshot) -> Vec<(Arc<Object>, ObjectKey, Vec<String
 /// The host names of listeners that an Ingress named later, each with the namespace of the Gateway. ACME must not order
 /// them for the Ingresses of other namespaces.
 pub fn hosts_before_ingresses(snapshot: &Snapshot) -> BTreeMap<String, Arc<str>> {
-    read(snapshot).map(|objects| older_than_ingresses(&objects.resolve().gateways, snapshot)).unwrap_or_default()
+    read(snapshot).map_or_default(|objects| older_than_ingresses(&objects.resolve().gateways, snapshot))
 }
 
 /// An edit can add a host name to an old object, so only Gateways count: their authors are trusted with the nodes' ports.

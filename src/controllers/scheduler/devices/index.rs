@@ -107,7 +107,7 @@ impl DeviceIndex {
 
     fn change_slice(&mut self, object: &Arc<Object>, is_present: bool) {
         let Some(id) = pool_id(object) else { return };
-        let mut slices = self.pools.remove(&id).map(|cell| cell.slices.clone()).unwrap_or_default();
+        let mut slices = self.pools.remove(&id).map_or_default(|cell| cell.slices.clone());
         if is_present {
             slices.insert(Arc::clone(&object.key.name), Arc::clone(object));
         } else {
@@ -151,7 +151,7 @@ impl Usage {
     pub fn count(&mut self, results: &[DeviceRequestAllocationResult], sign: i32) {
         for result in results.iter().filter(|result| result.admin_access != Some(true)) {
             let key = (pool_of(result), Arc::<str>::from(result.device.as_str()));
-            let mut used = self.0.get(&key).map(|used| DeviceUse::clone(used)).unwrap_or_default();
+            let mut used = self.0.get(&key).map_or_default(|used| DeviceUse::clone(used));
             if result.share_id.is_some() {
                 used.shares += sign;
                 for (name, amount) in result.consumed_capacity.iter().flatten() {

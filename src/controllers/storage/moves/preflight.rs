@@ -29,7 +29,7 @@ pub fn obstacles(node: &str, snapshot: &Snapshot) -> DrainObstacles {
         match try_move(current, node, &cluster) {
             Ok(after) => cluster = after,
             Err(why) => {
-                let claim = claim.map(|claim| format!(" (claim {})", name(claim))).unwrap_or_default();
+                let claim = claim.map_or_default(|claim| format!(" (claim {})", name(claim)));
                 obstacles.volumes.insert(format!("{}{claim}", volume.object.key.name), why);
             }
         }

@@ -77,7 +77,7 @@ pub(super) fn volume_obstacle(volume: &Object, snapshot: &Snapshot) -> Option<St
 
 /// Checks that the pods of a move can still be stopped, and need no other volume of the source.
 pub(super) fn check_unchanged(group: &[&Arc<Object>], record: &MoveRecord, snapshot: &Snapshot) -> Result<(), String> {
-    let current = group.first().map(|first| users::group(first, snapshot)).unwrap_or_default();
+    let current = group.first().map_or_default(|first| users::group(first, snapshot));
     if let Some(added) = current.iter().find(|one| group.iter().all(|known| known.key != one.key)) {
         return Err(format!("a pod began to use volume {} too", added.key.name));
     }

@@ -24,7 +24,7 @@ pub fn status(volume: &Object) -> Option<LocalVolumeStatus> {
     };
     Some(LocalVolumeStatus {
         volume: volume.key.name.to_string(),
-        claim: stored::claim_key(volume).map(|key| format!("{}/{}", key.namespace, key.name)).unwrap_or_default(),
+        claim: stored::claim_key(volume).map_or_default(|key| format!("{}/{}", key.namespace, key.name)),
         capacity: text(&volume.value().ok()?, "/spec/capacity/storage").to_owned(),
         node,
         state,

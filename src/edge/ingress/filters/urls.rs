@@ -19,7 +19,7 @@ pub(super) fn redirect(redirect: &Redirect, exchange: &Exchange) -> Reply {
     let default_port = if scheme == "https" { 443 } else { 80 };
     let of_request = || exchange.client.port.to_str().ok()?.parse().ok().filter(|_| redirect.scheme.is_none());
     let port = redirect.port.or_else(of_request).filter(|port| *port != default_port);
-    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+    let port = port.map_or_default(|port| format!(":{port}"));
     let host = redirect.host.as_deref().unwrap_or(exchange.host_name());
     let target = redirect.path.as_ref().map_or(Ok(exchange.request_uri().to_owned()), |path| rewritten(path, exchange));
     match target {

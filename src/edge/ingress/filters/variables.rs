@@ -75,10 +75,10 @@ impl Exchange {
             },
             Variable::TlsCipher => {
                 let cipher = self.client.tls.as_ref().and_then(|tls| tls.cipher);
-                return owned(cipher.map(|cipher| openssl_name(cipher.suite())).unwrap_or_default());
+                return owned(cipher.map_or_default(|cipher| openssl_name(cipher.suite())));
             }
             Variable::ClientPort => {
-                return owned(self.client.source_port.map(|port| port.to_string()).unwrap_or_default());
+                return owned(self.client.source_port.map_or_default(|port| port.to_string()));
             }
             Variable::MachineName => return owned(gethostname().unwrap_or_default().to_string_lossy().to_lowercase()),
             Variable::Protocol => return owned(format!("{:?}", self.head.version)),

@@ -23,7 +23,7 @@ impl RuleFault {
     /// Returns the violation for a schema that is written at `root`.
     pub fn at(&self, root: &str) -> Violation {
         let absolute = |path: &str| if path.is_empty() { root.to_owned() } else { format!("{root}.{path}") };
-        let mentioned = self.mentioned_path.as_deref().map(absolute).unwrap_or_default();
+        let mentioned = self.mentioned_path.as_deref().map_or_default(absolute);
         let Violation { path, kind, message } = &self.violation;
         Violation { path: absolute(path), kind: *kind, message: format!("{message}{mentioned}") }
     }

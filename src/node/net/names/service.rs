@@ -188,7 +188,7 @@ fn srv_records(targets: &[Target<'_>], base_name: &str) -> Vec<NameRecord> {
 
 /// The cluster IPs of the Service `kube-dns`.
 fn server_addresses(zone: &DnsZone) -> &[IpAddr] {
-    zone.services.get(&dns_service::key()).map(|service| service.addresses.as_slice()).unwrap_or_default()
+    zone.services.get(&dns_service::key()).map_or_default(|service| service.addresses.as_slice())
 }
 
 pub(super) fn service_name(key: &ObjectKey, domain: &str) -> String {

@@ -351,8 +351,7 @@ impl TunnelEngine {
             pod_cidrs: grant.pod_cidrs.clone(),
             addresses: grant.addresses.clone(),
             host_ports: (self.nodes.get(name).and_then(|node| node.record.as_ref()))
-                .map(|record| record.host_ports.clone())
-                .unwrap_or_default(),
+                .map_or_default(|record| record.host_ports.clone()),
             is_encrypted: self.is_encrypted(name),
             is_at_own_address: self.peers.get(name).is_some_and(TunnelPeer::is_at_own_address)
                 && !sharing.contains(name)

@@ -135,7 +135,7 @@ fn job(
         return None;
     }
     let AcmeSettings { directory, challenge, ca_file, .. } = settings;
-    let ca_file = ca_file.as_ref().map(|path| path.to_string_lossy()).unwrap_or_default();
+    let ca_file = ca_file.as_ref().map_or_default(|path| path.to_string_lossy());
     let inputs = hex_digest(format!("{directory} {challenge:?} {ca_file} {}", join_hosts(&hosts, ",")).as_bytes());
     let state = match stored_state.as_deref().and_then(CertificateState::read) {
         Some(state) if state.inputs == inputs => CertificateState::clone(&state),

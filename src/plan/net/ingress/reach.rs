@@ -88,7 +88,7 @@ impl AccessBuilder<'_> {
                 };
                 rules.push(self.add_rule(sources, rule.ports.as_deref()));
             }
-            let selector = spec.pod_selector.as_ref().map(select::of_object).unwrap_or_default();
+            let selector = spec.pod_selector.as_ref().map_or_default(select::of_object);
             self.targets.entry(Arc::clone(namespace)).or_default().ingress.push((selector, rules));
             self.access.isolating.insert(Arc::clone(namespace));
         }
@@ -119,7 +119,7 @@ impl AccessBuilder<'_> {
                     // The namespace reaches its own pods without a rule.
                     peer.namespace_selector.iter().flat_map(|all| self.namespaces(&select::of_object(all))).collect()
                 };
-                let selector = peer.pod_selector.as_ref().map(select::of_object).unwrap_or_default();
+                let selector = peer.pod_selector.as_ref().map_or_default(select::of_object);
                 let sources = self.add_rule([Arc::clone(namespace)].into(), None).sources;
                 for target in selected {
                     let rule = PolicyRule { sources, ports: ports.unwrap_or_default().to_vec() };

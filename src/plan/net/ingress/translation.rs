@@ -183,7 +183,7 @@ fn granted_aliases<'a>(all: &BTreeMap<&'a str, HostUsers<'a>>) -> Vec<(&'a str, 
             requests.entry(name).or_default().push(*claim);
         }
     }
-    let permitted = |host: &str| all.get(host).map(|users| users.permitted.clone()).unwrap_or_default();
+    let permitted = |host: &str| all.get(host).map_or_default(|users| users.permitted.clone());
     requests.into_iter().filter_map(|(name, claims)| Some((name, alias::resolve(name, &claims, &permitted)?))).collect()
 }
 
@@ -194,7 +194,7 @@ fn add_aliases<'a>(
     certificates: &HostCertificates<'_>,
     services: BackendServices<'_>,
 ) -> HostCertificates<'a> {
-    let permitted = |host: &str| all.get(host).map(|users| users.permitted.clone()).unwrap_or_default();
+    let permitted = |host: &str| all.get(host).map_or_default(|users| users.permitted.clone());
     let mut inherited = HostCertificates::new();
     for (name, winner) in granted_aliases(all) {
         let main = &*winner.host.name;

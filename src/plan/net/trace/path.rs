@@ -288,5 +288,5 @@ fn host_port_target(object: &Object, (address, port): (IpAddr, u16), protocol: P
 }
 
 fn node_sources(snapshot: &Snapshot, node: &str) -> Vec<IpAddr> {
-    snapshot.nodes().get(node).map(|node| proxy::source_addresses(node).collect()).unwrap_or_default()
+    snapshot.nodes().get(node).map_or_default(|node| proxy::source_addresses(node).collect())
 }

@@ -152,7 +152,7 @@ impl<'s> Findings<'_, 's> {
             request.audit.add(key, values.join(", "));
         }
         let Some((denial, reason)) = self.denial else { return Ok(()) };
-        let binding = denial.binding.map(|name| format!(" with binding '{name}'")).unwrap_or_default();
+        let binding = denial.binding.map_or_default(|name| format!(" with binding '{name}'"));
         let message =
             format!("ValidatingAdmissionPolicy '{}'{binding} denied request: {}", denial.policy, denial.message);
         let forbidden = request.forbidden(object, &message);

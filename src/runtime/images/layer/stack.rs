@@ -62,7 +62,7 @@ impl LayerStack<'_> {
                         }
                         pending.extend(fs::read_link(&link.source)?.iter().rev().map(OsStr::to_owned));
                     }
-                    found => resolved.push((name, found.map(|found| found.merged).unwrap_or_default())),
+                    found => resolved.push((name, found.map_or_default(|found| found.merged))),
                 },
                 _ => {}
             }

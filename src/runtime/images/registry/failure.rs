@@ -65,8 +65,8 @@ impl PullFailure {
             Some(error) => return Self::Tls(format!("{host}: {}", tls::explain(error, &host))),
             None => {}
         }
-        let root = causes().last().map(ToString::to_string).unwrap_or_default();
-        let route = proxy(url).map(|proxy| format!(" through the proxy {proxy} (see NO_PROXY)")).unwrap_or_default();
+        let root = causes().last().map_or_default(ToString::to_string);
+        let route = proxy(url).map_or_default(|proxy| format!(" through the proxy {proxy} (see NO_PROXY)"));
         if is_connect {
             Self::Connect(format!("cannot connect to {host}{route}: {root}"))
         } else {

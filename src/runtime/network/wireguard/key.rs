@@ -102,7 +102,7 @@ pub(super) fn save(directory: &Path, stored: &StoredTunnel) -> io::Result<()> {
     // The stage comes first and goes last: a key without a stage is read as damage.
     replace(directory, STAGE_FILE, &format!("{}\n", stored.stage.name()))?;
     let line = |key: &PrivateKey| format!("{}\n", STANDARD.encode(key.secret));
-    let next = stored.next_key.as_ref().map(line).unwrap_or_default();
+    let next = stored.next_key.as_ref().map_or_default(line);
     replace(directory, KEY_FILE, &format!("{}{}\n{next}", line(&stored.key), stored.key_created))
 }
 

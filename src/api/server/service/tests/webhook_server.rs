@@ -137,7 +137,7 @@ async fn respond(
     calls: Calls,
 ) -> Result<Response<Body>, Infallible> {
     let path = request.uri().path().to_owned();
-    let sent = request.into_body().collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+    let sent = request.into_body().collect().await.map_or_default(http_body_util::Collected::to_bytes);
     let sent: Value = serde_json::from_slice(&sent).unwrap_or_default();
     calls.lock().push((path.clone(), sent.clone()));
     let response = Response::builder().header("content-type", "application/json");

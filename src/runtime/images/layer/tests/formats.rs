@@ -55,7 +55,7 @@ fn user_attributes_of_symbolic_links_are_ignored() {
 #[test]
 fn directories_of_old_archivers_are_recognized() {
     let sized = |header: &mut tar::GnuHeader| {
-        header.typeflag = [b'5'];
+        header.typeflag = *b"5";
         header.name[0] = b'd';
         header.size = *b"00000010000\0";
     };

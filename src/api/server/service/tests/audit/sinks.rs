@@ -13,7 +13,7 @@ async fn start(data: &Path, log_path: &str, webhook: Option<&WebhookServer>) -> 
     let settings = AuditSettings {
         log_path: log_path.into(),
         log_max_size: 1 << 20,
-        webhook_config_file: webhook.map(|server| write_kubeconfig(data, server, "/audit")).unwrap_or_default(),
+        webhook_config_file: webhook.map_or_default(|server| write_kubeconfig(data, server, "/audit")),
         ..AuditSettings::default()
     };
     AuditSetup::load(&settings, data).unwrap().start(&api.service.registry, &api.service.metrics);

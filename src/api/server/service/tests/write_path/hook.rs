@@ -78,7 +78,7 @@ impl Hook {
         let old = request.old.cloned().unwrap_or_default();
         let typed = if object.is_null() { &old } else { object };
         let [version, kind] = ["apiVersion", "kind"].map(|field| typed[field].as_str().unwrap_or("?"));
-        let subresource = request.subresource.map(|name| format!("/{name}")).unwrap_or_default();
+        let subresource = request.subresource.map_or_default(|name| format!("/{name}"));
         let (operation, plural, name) = (request.operation, request.resource.id.plural, request.name);
         let summary = format!("{phase} {operation:?} {plural}{subresource} {name} {version}/{kind}");
         let (field_manager, grace_seconds) = match request.options {
