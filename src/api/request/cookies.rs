@@ -33,7 +33,7 @@ impl DashboardCookie {
         let Self { name, same_site } = self;
         let seconds = lifetime.as_secs();
         let text = format!("{name}={value}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite={same_site}");
-        if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
+        if let Ok(value) = HeaderValue::try_from(text) {
             headers.append(SET_COOKIE, value);
         }
     }
@@ -52,9 +52,7 @@ pub fn remove_from_request(headers: &mut HeaderMap) {
     }
     let others = all().filter(|pair| !is_dashboard_cookie(pair)).collect::<Vec<_>>().join(b"; ".as_slice());
     headers.remove(COOKIE);
-    headers.extend(
-        HeaderValue::from_bytes(others.as_bytes()).ok().filter(|value| !value.is_empty()).map(|value| (COOKIE, value)),
-    );
+    headers.extend(HeaderValue::try_from(others).ok().filter(|value| !value.is_empty()).map(|value| (COOKIE, value)));
 }
 
 /// Removes the `Set-Cookie` headers that would replace one of the dashboard's cookies.
