@@ -113,6 +113,7 @@ impl Actor for Agent {
             Message::Judge => roster.judge(),
             Message::Sweep => roster.sweep(),
             Message::Present(here) => roster.present(here),
+            Message::OrphanStopped(uid) => roster.forget_orphan(&uid),
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ async fn drain(flags: &DrainFlags) -> Result<(), Failure> {
         return check(&before, flags);
     }
     check(&before, flags)?;
+    crate::leave::warn_of_host_paths(&before, node);
     let drain = NodeDrain {
         endpoint: &endpoint,
         node,
@@ -107,5 +108,6 @@ fn preview(before: &DrainProgress, flags: &DrainFlags) -> Vec<String> {
         Some(why) => format!("pod {pod} would stop before it is replaced: {why}"),
         None => format!("pod {pod} would be replaced and then evicted"),
     });
-    volumes.chain(pods).collect()
+    let paths = before.host_paths.iter().map(|path| format!("the data in host path {path} would stay"));
+    volumes.chain(paths).chain(pods).collect()
 }

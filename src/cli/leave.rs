@@ -77,6 +77,7 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
     if !moves_volumes {
         warn_of_volumes(&before, node);
     }
+    warn_of_host_paths(&before, node);
     for snapshot in &before.volume_snapshots {
         eprintln!(
             "warning: the data of VolumeSnapshot {snapshot} stays on node {node}, and cannot be restored any more"
@@ -85,7 +86,7 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
     if before.is_away {
         eprintln!(
             "warning: node {node} is not drained, because its node process does not respond. Its containers may still \
-             be running, and its StatefulSet pods start elsewhere in 40 s: run `shoal down` on that machine now"
+             be running, and its pods start elsewhere in 40 s: run `shoal down` on that machine now"
         );
     }
     if flags.force || !before.is_live {
@@ -157,6 +158,13 @@ fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result
             abbreviate(&before.local_volumes)
         ));
     }
+    if before.is_away && !before.single_writers.is_empty() {
+        refusals.push(format!(
+            "its node process does not respond, but its machine may still run these pods, which must not run twice; \
+             start the node, or run `shoal down` on that machine: {}",
+            abbreviate(&before.single_writers)
+        ));
+    }
     if !before.is_live && !before.pushed_images.is_empty() {
         refusals.push(format!(
             "it is down and has the last copy of these pushed images; start it, or push them again: {}",
@@ -168,13 +176,20 @@ fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result
     }
     Err(Failure::new(format!(
         "node {node} cannot leave; nothing was changed:\n  {}\n--force skips the drain, and gives up the local volumes \
-         and the last copies of pushed images",
+         and the last copies of pushed images, and starts the node's pods elsewhere even if they still run",
         refusals.join("\n  ")
     )))
 }
 
 fn moves_volumes(before: &DrainProgress, flags: &LeaveFlags) -> bool {
     before.is_live && before.can_replace && !flags.force && !flags.options.keep_volumes
+}
+
+/// Warns of the data that no drain moves.
+pub(crate) fn warn_of_host_paths(progress: &DrainProgress, node: &str) {
+    for path in &progress.host_paths {
+        eprintln!("warning: the data in host path {path} stays on node {node}; on another node, the pod starts without it");
+    }
 }
 
 fn warn_of_volumes(progress: &DrainProgress, node: &str) {
@@ -207,6 +222,7 @@ fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
         "becomes unavailable; it has no other copy"
     };
     effects.extend(before.local_volumes.iter().map(|volume| format!("local volume {volume} {fate}")));
+    effects.extend(before.host_paths.iter().map(|path| format!("the data in host path {path} stays on the machine")));
     if !before.pushed_images.is_empty() {
         let fate = if flags.force { "lose their last copy" } else { "are first copied to another node" };
         effects.push(format!("these pushed images {fate}: {}", abbreviate(&before.pushed_images)));

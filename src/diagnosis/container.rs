@@ -105,7 +105,8 @@ impl Container<'_> {
             "ContainerCreating" | "PodInitializing" if self.is_between_crashes(last) => {
                 Some(self.exit(last, WantedLog::Previous))
             }
-            "" | "ContainerCreating" | "PodInitializing" | "RestartingAllContainers" | "AwaitingConfirmation" => None,
+            "" | "ContainerCreating" | "PodInitializing" | "RestartingAllContainers" => None,
+            "AwaitingConfirmation" | "AwaitingPredecessor" => None,
             "CrashLoopBackOff" => Some(self.exit(last, WantedLog::Previous).with_evidence("State: CrashLoopBackOff")),
             reason @ ("NodeOutOfService" | "AwaitingRestore") => {
                 Some(self.fault(PathLink::Node, reason, &format!("cannot start: {cause}"), "Check the pod's node."))

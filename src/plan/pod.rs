@@ -16,6 +16,7 @@ pub mod certificate;
 pub mod claims;
 pub mod compute;
 pub mod containers;
+pub mod data;
 pub mod disk;
 pub mod dynamic_resources;
 pub mod ending;

@@ -16,6 +16,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::{Value, json};
 
 use crate::cluster::failure_policy::{Lookup, PodTraits};
+use crate::pod::data::{self, DataSource};
 use crate::cluster::fencing;
 use crate::{owner, readiness, select};
 use shoal_kube::object::Object;
@@ -78,6 +79,9 @@ pub enum ReplacementObstacle {
     /// A volume or a device that pods on two nodes cannot share.
     #[error("its claim {0} cannot be used on two nodes")]
     Claim(String),
+    /// The replacement would be a second writer, or would start on other data.
+    #[error("it keeps data in its volume {0}")]
+    Data(String),
 }
 
 impl ReplacementRequest {
@@ -158,6 +162,9 @@ pub fn check(object: &Object, lookup: Lookup<'_>) -> Result<(), ReplacementObsta
     }
     if let Some(spec) = &pod.spec {
         check_resources(&object.key.namespace, spec, lookup)?;
+    }
+    if let Some(inline) = data::volumes_of(object).into_iter().find(|data| !matches!(data.source, DataSource::Claim(_))) {
+        return Err(ReplacementObstacle::Data(inline.volume.name));
     }
     if readiness::is_active(&pod) && readiness::is_ready(&pod) { Ok(()) } else { Err(ReplacementObstacle::NotReady) }
 }

@@ -38,4 +38,6 @@ pub enum Message {
     Judge,
     /// Pod uids of all that is on the node.
     Present(BTreeSet<String>),
+    /// No container of the orphaned pod with this UID is left.
+    OrphanStopped(String),
 }

@@ -114,6 +114,7 @@ pub async fn remove(parts: OrphanServices, strays: BTreeSet<String>, agent: Acto
         tracing::info!(uid, "cleaning up an orphaned pod");
         match parts.runtime.remove_sandbox(uid).await {
             Ok(()) => {
+                let _ = agent.cast(Message::OrphanStopped(uid.clone()));
                 parts.devices.release(uid);
                 releases.push(release(&parts, uid));
             }

@@ -62,6 +62,8 @@ pub struct Roster {
     is_confirmed: bool,
     /// Whether a pod was running that the first list lacked. Static pods do not count.
     found_running_orphan: bool,
+    /// The UIDs of those pods, until they are adopted or stopped.
+    running_orphans: BTreeSet<String>,
     /// The removal of these pod uids is postponed. A restore, or a store that catches up, may bring the pods back.
     spared: BTreeSet<String>,
     tasks: JoinSet<()>,
@@ -81,6 +83,8 @@ struct Entry {
     fenced: PodPermission,
     /// `None` once the pod may start.
     start_wait: Option<StartWait>,
+    /// Whether the pod was terminating and had no running container when its supervisor started.
+    has_stopped: bool,
     // When its end was last put off.
     held: Option<Instant>,
     actor: Option<ActorRef<pod::PodMessage>>,
@@ -112,6 +116,7 @@ impl Roster {
             swept: false,
             is_confirmed: false,
             found_running_orphan: false,
+            running_orphans: BTreeSet::new(),
             spared: BTreeSet::new(),
             tasks: JoinSet::new(),
             _loops: loops,
@@ -144,9 +149,12 @@ impl Roster {
         self.over.retain(|uid| present.contains(uid));
         if let Some(found) = &self.inventory {
             let is_orphan = |uid: &str| !present.contains(uid) && !is_static_uid(uid) && !self.unreadable.may_be(uid);
-            self.found_running_orphan = found.sandboxes.iter().any(|uid| is_orphan(uid) && found.is_running(uid));
+            let running = found.sandboxes.iter().filter(|uid| is_orphan(uid) && found.is_running(uid));
+            self.running_orphans = running.cloned().collect_tree();
+            self.found_running_orphan = !self.running_orphans.is_empty();
         }
-        pods.shared_sort_by_key(|pod| shoal_controllers::scheduler::admission::is_new(pod));
+        // A terminating pod precedes the pods that may have to wait for it.
+        pods.shared_sort_by_key(|pod| (shoal_controllers::scheduler::admission::is_new(pod), !pod.is_terminating()));
         for pod in pods {
             self.seen(pod, 0).await?;
         }
@@ -224,14 +232,18 @@ impl Roster {
         if let Some(entry) = self.pods.get_mut(&uid) {
             entry.object = Arc::clone(&object);
             entry.tolerated = tolerated(&object);
-            let actor = entry.actor.clone();
+            let (actor, has_ended) = (entry.actor.clone(), object.is_ended_pod());
             // First, so that the supervisor never takes the new spec for the allocation.
             self.allocate();
             if let Some(actor) = actor {
                 let _ = actor.cast(pod::PodMessage::Changed(object));
             }
             self.judge();
-            self.review_start(&uid);
+            if has_ended {
+                self.review_starts();
+            } else {
+                self.review_start(&uid);
+            }
             return Ok(());
         }
         let entry = Entry {
@@ -241,6 +253,7 @@ impl Roster {
             gone: false,
             fenced: PodPermission::Run,
             start_wait: Some(StartWait::Confirmation),
+            has_stopped: false,
             held: None,
             actor: None,
             history: RestartBackoff::default(),
@@ -250,7 +263,9 @@ impl Roster {
         self.pods.insert(uid.clone(), entry);
         self.allocate();
         self.judge();
-        self.supervise(&uid).await
+        self.supervise(&uid).await?;
+        self.forget_orphan(&uid);
+        Ok(())
     }
 
     /// A restore may put another pod in the place of one that runs here, or bind it to another node: the former is gone.
@@ -315,6 +330,7 @@ impl Roster {
         let start_wait = self.initial_start_wait(uid, inventory);
         let Some(entry) = self.pods.get_mut(uid) else { return Ok(()) };
         entry.start_wait = start_wait;
+        entry.has_stopped = entry.object.is_terminating() && !inventory.is_running(uid);
         let start = pod::Start {
             start_wait,
             parts,
@@ -350,6 +366,7 @@ impl Roster {
             self.over.insert(uid);
         }
         self.allocate();
+        self.review_starts();
     }
 
     /// A supervisor has failed.
@@ -406,6 +423,10 @@ impl Roster {
     pub fn present(&mut self, mut here: BTreeSet<String>) {
         here.retain(|uid| !self.pods.contains_key(uid) && !self.unreadable.may_be(uid));
         here.retain(|uid| !self.parts.static_pods.may_own(uid));
+        // The end of the restore hold, or another program, may have removed an orphan.
+        for uid in &self.running_orphans - &here {
+            self.forget_orphan(&uid);
+        }
         if self.parts.objects.get(&restore::mark_key()).is_some() || self.parts.state_guard.held_until().is_some() {
             self.spared.extend(here);
             return;

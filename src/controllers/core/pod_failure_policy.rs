@@ -17,6 +17,7 @@ use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::cluster::failure_policy::{FailurePolicy, PodTraits, default_toleration};
 use shoal_plan::cluster::fencing::{self, AT_MOST_ONE, FENCED};
 use shoal_plan::owner;
+use shoal_plan::pod::data;
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
 /// The field manager that adds [`AT_MOST_ONE`] to pods with an attached volume below the feature level.
@@ -148,10 +149,8 @@ fn has_automatic_annotation(pod: &Value) -> bool {
 }
 
 fn traits_of(pod: &Object) -> Result<PodTraits, DecodeError> {
-    // Most pods have no claim, and checking the bytes is much cheaper than decoding them.
-    let typed = pod.mentions("olumeClaim").then(|| pod.view::<Pod>()).transpose()?;
-    let volumes = typed.as_ref().and_then(|pod| pod.spec.as_ref()?.volumes.as_deref());
-    Ok(PodTraits::new(&pod.key.namespace, &pod.key.name, &pod.meta, volumes.unwrap_or_default()))
+    let typed = data::may_have_data(pod).then(|| pod.view::<Pod>()).transpose()?;
+    Ok(PodTraits::new(&pod.key.namespace, &pod.key.name, &pod.meta, typed.as_ref().and_then(|pod| pod.spec.as_ref())))
 }
 
 /// Whether a Deployment has a new spec that may use the strategy `Recreate`, whose pods get the longer toleration.

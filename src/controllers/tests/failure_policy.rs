@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Volume;
+use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Value, json};
 
 use crate::core::pod_failure_policy::PodFailurePolicy;
@@ -52,7 +52,7 @@ fn cluster() -> TestCluster {
     cluster
 }
 
-/// A pod with the short default tolerations. `traits` are words: `Kind/name`, `claim=name` or `annotated`.
+/// A pod with the short default tolerations. `traits` are words: `Kind/name`, `claim=name`, `hostPath` or `annotated`.
 fn pod_with(traits: &str) -> Value {
     let mut body = pod("p", json!({}));
     body["spec"]["tolerations"] =
@@ -62,6 +62,8 @@ fn pod_with(traits: &str) -> Value {
             body["metadata"]["ownerReferences"] = owner(kind, name);
         } else if let Some(name) = word.strip_prefix("claim=") {
             body["spec"]["volumes"] = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": name } }]);
+        } else if word == "hostPath" {
+            body["spec"]["volumes"] = json!([{ "name": "data", "hostPath": { "path": "/srv" } }]);
         } else {
             body["metadata"]["annotations"] = json!({ AT_MOST_ONE: "true" });
         }
@@ -85,6 +87,7 @@ fn only_stateless_and_fenced_pods_are_replaced_quickly() {
         ("ReplicationController/web", false, false, 5),
         ("ReplicaSet/recreate", false, false, 300),
         ("ReplicaSet/web claim=attached", false, false, 300),
+        ("ReplicaSet/web hostPath", false, false, 300),
         ("StatefulSet/db", false, false, 300),
         ("annotated", false, true, 5),
         ("annotated claim=attached", false, true, 5),
@@ -98,9 +101,9 @@ fn only_stateless_and_fenced_pods_are_replaced_quickly() {
     ] {
         let mut cluster = cluster();
         let body = pod_with(traits);
-        let volumes: Vec<Volume> = serde_json::from_value(body["spec"]["volumes"].clone()).unwrap_or_default();
+        let spec: PodSpec = serde_json::from_value(body["spec"].clone()).unwrap();
         let key = cluster.put(body);
-        let pod = PodTraits::new("default", "p", &cluster.snapshot.get(&key).unwrap().meta, &volumes);
+        let pod = PodTraits::new("default", "p", &cluster.snapshot.get(&key).unwrap().meta, Some(&spec));
         let policy = FailurePolicy { fence_stateful_pods, ..FailurePolicy::default() };
         let decided = policy.decide(&pod, &|key| cluster.snapshot.get(key).cloned());
         let expect = PodPolicy { is_fenced, toleration: Duration::from_secs(seconds) };
@@ -113,6 +116,7 @@ fn existing_pods_get_their_record_and_toleration_at_the_feature_level() {
     for (traits, expect) in [
         ("", (Some(false), 300)),
         ("ReplicaSet/web", (None, 5)),
+        ("ReplicaSet/web hostPath", (Some(false), 300)),
         ("ReplicaSet/recreate", (Some(false), 300)),
         ("StatefulSet/db", (Some(false), 300)),
         ("StatefulSet/db annotated", (Some(true), 5)),

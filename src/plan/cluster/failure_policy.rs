@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::Volume;
+use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
 use super::fencing::{AT_MOST_ONE, UNREACHABLE};
 use crate::owner;
-use crate::storage::claim_name;
+use crate::pod::data::{self, DataSource};
 use shoal_kube::object::{Metadata, Object};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -53,6 +53,8 @@ pub struct PodTraits {
     pub controller: Option<OwnerReference>,
     /// The names of the pod's PersistentVolumeClaims.
     pub claims: Vec<String>,
+    /// Whether the pod has [data](data::volumes), in a claim or elsewhere.
+    pub has_data: bool,
 }
 
 /// The failure policy of one pod.
@@ -88,7 +90,7 @@ impl FailurePolicy {
     /// The default toleration of a pod that is not fenced.
     pub fn unfenced_toleration(&self, pod: &PodTraits, lookup: Lookup<'_>) -> Duration {
         let is_replicated = pod.is_controlled_by("ReplicaSet") || pod.is_controlled_by("ReplicationController");
-        let is_stateless = is_replicated && pod.claims.is_empty() && !pod.requests_fencing;
+        let is_stateless = is_replicated && !pod.has_data && !pod.requests_fencing;
         if is_stateless && !pod.uses_recreate(lookup) { self.default_toleration } else { self.eviction_toleration }
     }
 
@@ -99,15 +101,18 @@ impl FailurePolicy {
 }
 
 impl PodTraits {
-    /// Extracts the traits from a pod's metadata and volumes.
-    pub fn new(namespace: &str, name: &str, metadata: &Metadata, volumes: &[Volume]) -> Self {
+    /// Extracts the traits from a pod's metadata and spec. The spec of a pod that cannot have data may be `None`.
+    pub fn new(namespace: &str, name: &str, metadata: &Metadata, spec: Option<&PodSpec>) -> Self {
+        let volumes = spec.map_or_default(|spec| data::volumes(name, metadata, spec));
+        let claim = |source| if let DataSource::Claim(name) = source { Some(name) } else { None };
         let annotation = metadata.annotations.as_ref().and_then(|all| all.get(AT_MOST_ONE));
         let mut owners = metadata.owner_references.iter().flatten();
         Self {
             namespace: namespace.to_owned(),
             requests_fencing: annotation.is_some_and(|value| value == "true"),
             controller: owners.find(|owner| owner.controller == Some(true)).cloned(),
-            claims: volumes.iter().filter_map(|volume| claim_name(name, volume)).collect(),
+            has_data: !volumes.is_empty(),
+            claims: volumes.into_iter().filter_map(|volume| claim(volume.source)).collect(),
         }
     }
 

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde::{Deserialize, Serialize};
 
+use super::fencing;
+use crate::pod::data::{self, DataSource, DataVolume, Get};
+use crate::pod::start_permission::is_released_with_node;
 use crate::storage::local;
 use crate::storage::moves::{EvacuationStep, LocalVolumeStatus};
 use shoal_kube::object::Object;
@@ -108,6 +111,10 @@ pub struct DrainProgress {
     pub bare: Vec<String>,
     /// Those of the remaining pods that have an `emptyDir` volume.
     pub empty_dirs: Vec<String>,
+    /// Those of the remaining pods that must not run twice, and that the node's removal lets start elsewhere.
+    pub single_writers: Vec<String>,
+    /// The host paths in which the remaining pods keep data, each with its pod.
+    pub host_paths: Vec<String>,
     /// Whether the cluster's feature level allows replacements and volume moves. Older nodes drop the field.
     pub can_replace: bool,
     /// Why a pod cannot be replaced before its eviction, by pod.
@@ -194,6 +201,20 @@ pub fn is_drained(pod: &Object) -> bool {
 /// Whether no controller recreates this pod.
 pub fn is_bare(pod: &Object) -> bool {
     controller_kind(pod).is_none()
+}
+
+/// Whether the removal of the pod's node could make it run twice. A fenced pod stops by itself first.
+pub fn is_single_writer(pod: &Object, get: Get<'_>) -> bool {
+    !is_bare(pod) && !fencing::is_fenced(pod) && is_released_with_node(pod, get)
+}
+
+/// Describes the host paths whose data stays behind when the pod leaves its node.
+pub fn host_paths(pod: &Object) -> Vec<String> {
+    let describe = |data: DataVolume| match data.source {
+        DataSource::HostPath(path) => Some(format!("{path} (pod {}/{})", pod.key.namespace, pod.key.name)),
+        DataSource::Claim(_) | DataSource::Inline => None,
+    };
+    data::volumes_of(pod).into_iter().filter_map(describe).collect()
 }
 
 /// Whether the pod's eviction deletes an `emptyDir` volume.

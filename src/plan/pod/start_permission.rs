@@ -5,14 +5,13 @@
 
 mod wait;
 
-use k8s_openapi::api::core::v1::{Node, Pod, Volume};
+use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::claims;
+use super::data::{self, DataSource, DataVolume, Get};
 use super::static_pod::is_static_uid;
 use crate::cluster::fencing::{self, toleration};
 use crate::owner;
-use crate::storage::local::PROVISIONER;
-use crate::storage::node_volume::{HOST_PATH, STATIC_LOCAL};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -23,31 +22,36 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const STATELESS_CONTROLLERS: [&str; 3] = ["ReplicaSet", "ReplicationController", "DaemonSet"];
 
 /// Whether a second copy of `pod` could do harm. A claim that `get` cannot resolve counts as shared storage.
-pub fn must_not_run_twice(pod: &Object, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> bool {
+pub fn must_not_run_twice(pod: &Object, get: Get<'_>) -> bool {
     if is_static_uid(pod.uid()) {
         return false;
     }
-    let is_local = |volume: &Volume| {
-        claims::source(pod, volume, get).is_ok_and(|source| {
-            source.is_none_or(|source| [PROVISIONER, STATIC_LOCAL, HOST_PATH].contains(&source.driver.as_str()))
-        })
+    let Ok(decoded) = pod.view::<Pod>() else { return true };
+    let controller = owner::controller(pod);
+    let selector = decoded.spec.as_ref().and_then(|spec| spec.node_selector.as_ref());
+    let selects_node = selector.is_some_and(|selector| selector.contains_key("kubernetes.io/hostname"));
+    let is_shared = |data: &DataVolume| match data.source {
+        DataSource::Claim(_) => {
+            !claims::source(pod, &data.volume, get).is_ok_and(|source| source.as_ref().is_some_and(data::is_on_node))
+        }
+        // The path may be a network file system, which a replacement on another node has too.
+        DataSource::HostPath(_) => controller.is_some() && !selects_node && !data::is_pinned(pod, get),
+        DataSource::Inline => true,
     };
-    let has_only_local_volumes = |pod: &Pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().all(is_local);
     fencing::is_at_most_one(pod)
-        || owner::controller(pod).is_some_and(|owner| !STATELESS_CONTROLLERS.contains(&owner.kind.as_str()))
-        || !pod.view::<Pod>().is_ok_and(|pod| has_only_local_volumes(&pod))
+        || controller.is_some_and(|owner| !STATELESS_CONTROLLERS.contains(&owner.kind.as_str()))
+        || data::volumes_of(pod).iter().any(is_shared)
+}
+
+/// Whether `pod` must not run twice, and can be replaced on another node once its own node is given up.
+pub fn is_released_with_node(pod: &Object, get: Get<'_>) -> bool {
+    must_not_run_twice(pod, get) && !data::is_pinned(pod, get)
 }
 
 /// What the start of `pod` waits for. `get` reads the local store, which `is_confirmed` after a read barrier. `pod`
 /// comes from a watch, and may be older than the store.
 pub fn start_wait(pod: &Object, is_confirmed: bool, get: &dyn Fn(&ObjectKey) -> Option<Object>) -> Option<StartWait> {
     must_not_run_twice(pod, get).then(|| confirmation_wait(pod, is_confirmed, get)).flatten()
-}
-
-/// Whether `pod` has a PersistentVolumeClaim or a `hostPath` volume, whose data another pod on the node may be using.
-pub fn may_share_data(pod: &Object) -> bool {
-    let is_shared = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.host_path.is_some();
-    pod.view::<Pod>().is_ok_and(|pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().any(is_shared))
 }
 
 /// [`start_wait`] for a pod that is known to need a confirmation.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::Volume;
+use k8s_openapi::api::core::v1::PodSpec;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -12,6 +12,7 @@ use super::guard::{CommitGuard, PendingCommit};
 use super::plugin::{Admission, Reinvocation};
 use super::request::{AdmissionRequest, Operation};
 use super::toleration::DefaultToleration;
+use shoal_kube::Typed as _;
 use shoal_kube::json::{at, list, nested_mut, text};
 use shoal_kube::object::Metadata;
 use shoal_kube::resource::id;
@@ -19,6 +20,7 @@ use shoal_kube::status::Status;
 use shoal_model::ObjectKey;
 use shoal_plan::cluster::failure_policy::{FailurePolicy, Lookup, PodTraits};
 use shoal_plan::cluster::fencing::FENCED;
+use shoal_plan::pod::data;
 use shoal_plan::write::set_at;
 use shoal_store::level;
 use shoal_view::{ObjectCache, Stored as _};
@@ -119,11 +121,10 @@ fn updated_record(old: &Value, new: &Value, is_controller: bool, is_enabled: boo
 /// Fields that cannot be decoded count as empty; validation rejects the pod afterwards.
 fn traits_of(namespace: &str, pod: &Value) -> PodTraits {
     let metadata = Metadata::deserialize(at(pod, "/metadata")).unwrap_or_default();
-    // Only claims matter, and decoding the token volume of every pod is expensive.
-    let has_claim = |volume: &&Value| volume.get("persistentVolumeClaim").or(volume.get("ephemeral")).is_some();
-    let claims = list(pod, "/spec/volumes").iter().filter(has_claim);
-    let volumes: Vec<_> = claims.filter_map(|volume| Volume::deserialize(volume).ok()).collect();
-    PodTraits::new(namespace, text(pod, "/metadata/name"), &metadata, &volumes)
+    // Decoding the spec of every pod would be expensive.
+    let is_data = |volume: &Value| data::SOURCE_FIELDS.iter().any(|field| volume.get(field).is_some());
+    let spec = list(pod, "/spec/volumes").iter().any(is_data).then(|| PodSpec::from_value(at(pod, "/spec")).ok());
+    PodTraits::new(namespace, text(pod, "/metadata/name"), &metadata, spec.flatten().as_ref())
 }
 
 fn record_of(pod: &Value) -> Option<bool> {

@@ -31,7 +31,8 @@ fn a_booted_replica_or_worker_starts_a_stateful_pod_only_with_contact() {
         a.apply(&format!(
             "apiVersion: apps/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{
               selector: {{matchLabels: {{app: {name}}}}}, template: {{metadata: {{labels: {{app: {name}}}}}, spec: {{
-              nodeName: {node}, automountServiceAccountToken: false, terminationGracePeriodSeconds: 1,
+              nodeSelector: {{kubernetes.io/hostname: {node}}},
+              automountServiceAccountToken: false, terminationGracePeriodSeconds: 1,
               volumes: [{{name: out, hostPath: {{path: '{path}'}}}}], containers: [{{name: main,
               image: shoal.local/toolbox, imagePullPolicy: IfNotPresent, volumeMounts: [{{name: out, mountPath: /out}}],
               command: [sh, -c, 'echo >/out/{kind}-{node}; sleep forever']}}]}}}}}}"

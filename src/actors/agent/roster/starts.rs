@@ -3,11 +3,12 @@
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
-use shoal_plan::pod::start_permission::{self, StartWait};
+use shoal_plan::pod::data::{self, Get};
+use shoal_plan::pod::start_permission::{self, StartWait, confirmation_wait, must_not_run_twice};
 use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_view::Stored as _;
 
-use super::Roster;
+use super::{Entry, Roster};
 use crate::agent::orphans::Inventory;
 use crate::agent::pod::PodMessage;
 
@@ -16,6 +17,13 @@ impl Roster {
     pub fn confirmed(&mut self) {
         self.is_confirmed = true;
         self.sweep();
+    }
+
+    /// Notes that a pod that the first list lacked was adopted or stopped.
+    pub fn forget_orphan(&mut self, uid: &str) {
+        if self.running_orphans.remove(uid) {
+            self.review_starts();
+        }
     }
 
     /// Evaluates all waiting pods again.
@@ -57,11 +65,19 @@ impl Roster {
         }
         let get = |key: &ObjectKey| Some(self.parts.objects.get(key)?.object());
         // The orphan may be the replacement of this pod. A barrier of an earlier process says nothing about that.
-        if self.found_running_orphan
-            && (start_permission::may_share_data(pod) || start_permission::must_not_run_twice(pod, &get))
-        {
-            return start_permission::confirmation_wait(pod, self.is_confirmed, &get);
+        if self.found_running_orphan && (!data::volumes_of(pod).is_empty() || must_not_run_twice(pod, &get)) {
+            // It may also be the predecessor. Without its object, its workload is unknown.
+            let waits = !self.running_orphans.is_empty() || self.has_predecessor(pod, &get);
+            return confirmation_wait(pod, self.is_confirmed, &get).or(waits.then_some(StartWait::Predecessor));
         }
         start_permission::start_wait(pod, is_confirmed, &get)
+            .or_else(|| self.has_predecessor(pod, &get).then_some(StartWait::Predecessor))
+    }
+
+    fn has_predecessor(&self, pod: &Object, get: Get<'_>) -> bool {
+        let is_leaving = |entry: &&Entry| entry.gone || entry.object.is_terminating();
+        let may_run = |entry: &&Entry| !entry.has_stopped && !entry.object.is_ended_pod();
+        let mut leaving = self.pods.values().filter(is_leaving).filter(may_run).map(|entry| &entry.object);
+        data::may_have_data(pod) && leaving.any(|old| old.uid() != pod.uid() && data::succeeds(pod, old, get))
     }
 }

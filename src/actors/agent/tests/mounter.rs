@@ -88,6 +88,56 @@ async fn a_pod_with_a_claim_or_host_path_does_not_start_beside_a_running_orphan_
     assert_eq!(bench.machine.containers(), before);
 }
 
+/// A pod of the ReplicaSet `owner` that mounts the claim, and needs 20 s to stop.
+fn replica(name: &str, owner: &str) -> Value {
+    let container = json!({
+        "env": [{ "name": "HOLLOW_TERM_MS", "value": "20000" }], "volumeMounts": [{ "name": "data", "mountPath": "/d" }],
+    });
+    let volumes = json!({ "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "c" } }] });
+    let mut pod = pod(name, container, volumes);
+    pod["metadata"]["ownerReferences"] =
+        json!([{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": owner, "uid": owner, "controller": true }]);
+    pod
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_starts_only_when_its_predecessor_has_left_the_volume() {
+    for (is_forced, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut bench = Bench::with_claim(PROVISIONER, "ReadWriteOnce").await;
+        bench.api.put(key("old"), replica("old", "db"));
+        bench.pass(1).await;
+        let is_running = |bench: &Bench, uid: &str| {
+            let mut containers = bench.machine.containers().into_iter();
+            containers.any(|one| one.id.pod_uid == uid && matches!(one.phase, shoal_runtime::Phase::Running { .. }))
+        };
+        assert!(is_running(&bench, "uid-old"));
+        if restarts {
+            bench.halt().await;
+        }
+        if is_forced {
+            bench.api.forget(&key("old"));
+        } else {
+            bench.api.delete(&key("old"), 30);
+        }
+        bench.api.put(key("new"), replica("new", "db"));
+        bench.api.put(key("other"), replica("other", "backup"));
+        if restarts {
+            bench.boot().await;
+        }
+        for tick in 0..600 {
+            let both = is_running(&bench, "uid-old") && is_running(&bench, "uid-new");
+            assert!(!both, "two writers after {tick} ticks; forced: {is_forced}, restarts: {restarts}");
+            if tick == 50 && !is_forced {
+                assert!(bench.line("new").ends_with("AwaitingPredecessor"), "{}", bench.line("new"));
+                assert!(is_running(&bench, "uid-other"), "another workload does not wait");
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(is_running(&bench, "uid-new"), "forced: {is_forced}, restarts: {restarts}");
+        bench.halt().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_attachable_volume_is_in_use_from_before_it_is_staged_until_it_is_unstaged() {
     let mut bench = Bench::with_claim(ATTACHABLE, "ReadWriteMany").await;

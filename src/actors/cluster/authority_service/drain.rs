@@ -63,6 +63,9 @@ impl AuthorityService {
                 let snapshot = self.cache.snapshot();
                 for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
                     describe(pod, Some(&self.store), &mut progress);
+                    let is_single_writer = removal::is_single_writer(pod, &|key| Some(self.store.get(key)?.object()));
+                    progress.single_writers.extend(is_single_writer.then(|| name(pod)));
+                    progress.host_paths.extend(removal::host_paths(pod));
                 }
             }
             DrainStep::Evict { since } | DrainStep::Replace { since } if progress.is_live => {

@@ -2,18 +2,13 @@
 
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::{Pod, Volume};
 use serde::{Deserialize, Serialize};
 
-use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_mesh::identity::{self, write_private};
 use shoal_model::{ObjectKey, Scope, json_text};
 use shoal_plan::cluster::status::{ClusterHealth, HealthVerdict, QuorumReport, StatusReport};
-use shoal_plan::pod::claims;
-use shoal_plan::pod::start_permission::must_not_run_twice;
-use shoal_plan::storage::local::PROVISIONER;
-use shoal_plan::storage::node_volume::STATIC_LOCAL;
+use shoal_plan::pod::start_permission::is_released_with_node;
 use shoal_store::Store;
 use shoal_view::Stored as _;
 
@@ -88,15 +83,7 @@ impl OutRecord {
 /// The UIDs of the pods on `node` that must not run twice, and that no local volume keeps from starting elsewhere.
 pub fn released_pods(store: &Store, node: &str) -> Vec<String> {
     let get = |key: &ObjectKey| store.get(key).map(|record| record.object());
-    let is_pinned = |pod: &Object| {
-        let is_local = |volume: &Volume| {
-            let source = claims::source(pod, volume, &get).ok().flatten();
-            volume.persistent_volume_claim.is_some()
-                && source.is_some_and(|source| [PROVISIONER, STATIC_LOCAL].contains(&source.driver.as_str()))
-        };
-        pod.view::<Pod>().is_ok_and(|pod| pod.spec.iter().flat_map(|spec| &spec.volumes).flatten().any(is_local))
-    };
     let Ok(page) = store.list(&Scope::resource(id::PODS, None), None, None, 0) else { return Vec::new() };
     let own = page.records.iter().map(|record| record.object()).filter(|pod| pod.pod_node() == Some(node));
-    own.filter(|pod| must_not_run_twice(pod, &get) && !is_pinned(pod)).map(|pod| pod.uid().to_owned()).collect()
+    own.filter(|pod| is_released_with_node(pod, &get)).map(|pod| pod.uid().to_owned()).collect()
 }

@@ -9,6 +9,8 @@ pub enum StartWait {
     OutOfService,
     /// The node keeps the containers of a lost store, which may use the same data.
     Restore,
+    /// A pod that is terminating or deleted may still write to the same data.
+    Predecessor,
 }
 
 impl StartWait {
@@ -18,6 +20,7 @@ impl StartWait {
             Self::Confirmation => "AwaitingConfirmation",
             Self::OutOfService => "NodeOutOfService",
             Self::Restore => "AwaitingRestore",
+            Self::Predecessor => "AwaitingPredecessor",
         }
     }
 
@@ -26,6 +29,7 @@ impl StartWait {
         match self {
             Self::Confirmation => "the cluster has not yet confirmed that the pod still belongs to this node",
             Self::OutOfService => "the node has the taint node.kubernetes.io/out-of-service",
+            Self::Predecessor => "a pod that is terminating or deleted may still write to the same volume",
             Self::Restore => {
                 "the node keeps the containers of its former store for up to an hour and starts no other pod; run \
                  `shoal restore FILE`, or discard them and their emptyDir volumes with `sudo shoal down` and start \

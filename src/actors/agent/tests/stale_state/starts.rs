@@ -72,11 +72,14 @@ async fn only_stateless_pods_start_after_a_boot_without_contact() {
     for (name, volume) in [("nfs", nfs), ("claim", claim)] {
         bench.api.put(key(name), pod(name, json!({}), json!({ "volumes": [volume] })));
     }
+    let mut host = owned("host", "ReplicaSet");
+    host["spec"]["volumes"] = json!([{ "name": "data", "hostPath": { "path": "/srv" } }]);
+    bench.api.put(key("host"), host);
     bench.pass(1).await;
     bench.restart_cut_off(&disk, |bench| bench.machine.reboot()).await;
     bench.restart_cut_off(&disk, |_| ()).await;
     assert_eq!(bench.running(), 3);
-    for name in ["db", "job", "operated", "nfs", "claim"] {
+    for name in ["db", "job", "operated", "nfs", "claim", "host"] {
         bench.assert_state(name, "AwaitingConfirmation");
     }
     bench.api.cut_off.store(false, Ordering::SeqCst);
