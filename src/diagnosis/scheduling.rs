@@ -35,6 +35,8 @@ const ADVICE: &[Advice] = &[
     ("", "Unschedulable", "Run `shoal why` for the pod to see which filter rejected each node."),
 ];
 
+const FULL_DISK_CURE: &str = "Free space on the node's disk, or move a volume with `shoal volume move`.";
+
 pub(crate) fn fault(facts: &Facts<'_>, pod: &Object, body: &Value) -> Option<Defect> {
     let new =
         |reason: &str, message, cure: &str| Defect::new(PathLink::Node, reason, reference(&pod.key), message, cure);
@@ -56,8 +58,10 @@ pub(crate) fn fault(facts: &Facts<'_>, pod: &Object, body: &Value) -> Option<Def
     if age < SHORT_GRACE || !text(body, "/status/nominatedNodeName").is_empty() || cause.contains("unbound immediate") {
         return None;
     }
-    let (reason, cure) = advise(ADVICE, cause);
+    let full_disks = if cause.contains("taint") { full_disks(facts) } else { Vec::new() };
+    let (reason, cure) = if full_disks.is_empty() { advise(ADVICE, cause) } else { ("NodeDiskFull", FULL_DISK_CURE) };
     let mut fault = new(reason, format!("No node fits the pod: {cause}"), cure);
+    fault.evidence.extend(full_disks);
     let mut add = |title: &str, values: Vec<String>| {
         if !values.is_empty() {
             fault.evidence.push(format!("{title} {}", values.join(", ")));
@@ -74,6 +78,15 @@ pub(crate) fn fault(facts: &Facts<'_>, pod: &Object, body: &Value) -> Option<Def
         }
     }
     Some(fault)
+}
+
+/// The nodes with `DiskPressure`. The condition's message names the volume that causes it.
+fn full_disks(facts: &Facts<'_>) -> Vec<String> {
+    let describe = |node: &Arc<Object>| {
+        let body = node.mentions("KubeletHasDiskPressure").then(|| node.value().ok())??;
+        Some(format!("Node {}: {}", node.key.name, text(condition(&body, "DiskPressure", "True")?, "/message")))
+    };
+    facts.list(id::NODES, None).into_iter().filter_map(describe).collect()
 }
 
 /// Adds the free amounts and the rejected nodes. This runs the scheduler, so call it once for a group of pods.

@@ -10,6 +10,7 @@ pub mod backups;
 pub mod cloud;
 pub mod defaults;
 pub mod directory;
+pub mod disk_cause;
 pub mod encryption;
 pub mod failure_policy;
 pub mod fencing;

@@ -100,7 +100,7 @@ fn reported(images: Vec<Image>) -> Vec<node::NodeImage> {
 pub async fn keep(parts: NodeStatusServices, mut scarce: watch::Receiver<Scarcity>, health: Arc<RuntimeHealth>) {
     let mut running = JoinSet::new();
     while scarce.changed().await.is_ok() {
-        let (parts, scarce, health) = (parts.clone(), *scarce.borrow_and_update(), Arc::clone(&health));
+        let (parts, scarce, health) = (parts.clone(), scarce.borrow_and_update().clone(), Arc::clone(&health));
         while let Some(result) = running.try_join_next() {
             resume_panic(result);
         }

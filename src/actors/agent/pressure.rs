@@ -1,7 +1,7 @@
 //! What pods may run out of, looked at now and then: disk, memory, processes. Where there is too little, images go that nobody uses
 //! and a registry has, then pods, one after the other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,12 +16,16 @@ use super::metrics::NodeMetrics;
 use super::parts::NodeSettings;
 use super::pod::message::PodMessage;
 use super::puller::ImagePuller;
+use shoal_kube::object::Object;
 use shoal_model::CollectTree as _;
-use shoal_plan::cluster::pressure::{self, Candidate, MEMORY, PROCESSES, Pressure, Scarcity};
+use shoal_plan::cluster::disk_cause::{DiskHistory, DiskShare, DiskUser, DiskVerdict};
+use shoal_plan::cluster::pressure::{self, Candidate, DiskSpace, MEMORY, PROCESSES, Pressure, Scarcity};
 use shoal_plan::pod::containers;
-use shoal_runtime::volume::Volumes;
+use shoal_plan::storage::local::PROVISIONER;
+use shoal_runtime::volume::{LocalVolumes, Volumes};
 use shoal_runtime::{ContainerRuntime, Error, Image};
 use shoal_world::clock::Clock;
+use shoal_world::directory::disk_usage;
 use shoal_world::task::spawn_blocking;
 
 /// How often it is looked at (kubelet's eviction manager looks as often).
@@ -52,9 +56,18 @@ struct Lacks {
     processes: bool,
 }
 
+/// What the node has found out about its full disk.
+#[derive(Default)]
+struct DiskSearch {
+    history: DiskHistory,
+    /// Describes the volume that fills the disk.
+    cause: Option<String>,
+}
+
 /// Looks after what pods may run out of until the agent is gone.
 pub async fn run(parts: PressureServices, agent: ActorRef<Message>) {
     let (mut disk, mut memory, mut processes) = (Pressure::default(), Pressure::default(), Pressure::default());
+    let mut search = DiskSearch::default();
     loop {
         sleep(LOOK_EVERY).await;
         let mut lacks = look(&parts).await;
@@ -68,7 +81,13 @@ pub async fn run(parts: PressureServices, agent: ActorRef<Message>) {
         disk.seen(lacks.disk.is_some(), now);
         memory.seen(lacks.memory, now);
         processes.seen(lacks.processes, now);
-        let scarce = Scarcity { disk: disk.holds(now), memory: memory.holds(now), processes: processes.holds(now) };
+        search.cause.take_if(|_| !disk.holds(now));
+        let scarce = Scarcity {
+            disk: disk.holds(now),
+            disk_cause: search.cause.clone(),
+            memory: memory.holds(now),
+            processes: processes.holds(now),
+        };
         if agent.cast(Message::Scarce(scarce)).is_err() {
             return;
         }
@@ -83,7 +102,7 @@ pub async fn run(parts: PressureServices, agent: ActorRef<Message>) {
             continue;
         };
         let pods = ractor::call!(agent, Message::Supervised).unwrap_or_default();
-        relief.bring(&parts, &pods).await;
+        relief.bring(&parts, &pods, &mut search).await;
     }
 }
 
@@ -141,7 +160,7 @@ enum Relief {
 }
 
 impl Relief {
-    async fn bring(self, parts: &PressureServices, pods: &[Supervised]) {
+    async fn bring(self, parts: &PressureServices, pods: &[Supervised], search: &mut DiskSearch) {
         match self {
             Self::Used(lacks) => evict(parts, pods, users(parts, pods, lacks).await, lacks),
             Self::Disk(lacks) => {
@@ -153,13 +172,74 @@ impl Relief {
                 }
                 let asked = pods.iter().map(|(_, pod)| async { ractor::call!(pod, PodMessage::Measure).ok() });
                 let candidates: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-                let disk = parts.volumes.disk().await.unwrap_or_default();
-                if lacks == "inodes" || pressure::can_relieve_disk(&candidates, disk) {
+                if lacks == "inodes" || search.blames_pods(parts, pods, &candidates, lacks).await {
                     evict(parts, pods, candidates, lacks);
                 }
             }
         }
     }
+}
+
+impl DiskSearch {
+    /// Whether the pods' own files fill the disk. If a volume is about to, this evicts its pods.
+    async fn blames_pods(
+        &mut self,
+        parts: &PressureServices,
+        pods: &[Supervised],
+        candidates: &[Candidate],
+        lacks: &str,
+    ) -> bool {
+        let disk = parts.volumes.disk().await.unwrap_or_default();
+        let claims = measure_claims(parts, disk).await;
+        let of_pod = |one: &Candidate| {
+            let share = DiskShare { used_bytes: one.used, requested_bytes: one.asked };
+            (DiskUser::Pod(one.pod.metadata.uid.clone().unwrap_or_default()), share)
+        };
+        let shares = claims.iter().map(|(claim, (share, _))| (DiskUser::Claim(claim.clone()), *share));
+        let shares = shares.chain(candidates.iter().map(of_pod)).collect_tree();
+        match self.history.decide(shares, disk, parts.node.reserves.least_free_disk, parts.clock.now()) {
+            DiskVerdict::Wait => false,
+            DiskVerdict::EvictPod => pressure::can_relieve_disk(candidates, disk),
+            DiskVerdict::Volume { claim, message, must_stop } => {
+                let uids = claims.get(&claim).filter(|_| must_stop).map_or_default(|(_, uids)| uids.clone());
+                let is_evictable = |pod: &Object| pod.view::<Pod>().is_ok_and(|pod| pressure::is_evictable(&pod));
+                for (pod, supervisor) in pods.iter().filter(|(pod, _)| uids.contains(pod.uid()) && is_evictable(pod)) {
+                    tracing::warn!(pod = %pod.key, claim, "evicting pod because its volume fills the disk");
+                    parts.metrics.record_eviction(lacks);
+                    let _ = supervisor.cast(PodMessage::Evict(format!("The node's disk is almost full: {message}.")));
+                }
+                // The first size stays, so that the Node is not written after each measurement.
+                let is_same = self.cause.as_ref().is_some_and(|cause| cause.contains(&format!(" {claim} ")));
+                if !is_same {
+                    self.cause = Some(message);
+                }
+                false
+            }
+        }
+    }
+}
+
+/// The mounted local volumes that can grow on `disk`, by claim, with the UIDs of their pods.
+async fn measure_claims(parts: &PressureServices, disk: DiskSpace) -> BTreeMap<String, (DiskShare, BTreeSet<String>)> {
+    let mut claims = BTreeMap::new();
+    // The volumes may have a file system of their own.
+    let is_on_disk = |local: &Arc<LocalVolumes>| local.disk_bytes().is_ok_and(|bytes| bytes == disk.bytes);
+    let Some(local) = parts.volumes.local().filter(is_on_disk) else { return claims };
+    for record in parts.volumes.records().await.unwrap_or_default() {
+        let is_directory = record.volume.driver == PROVISIONER && !LocalVolumes::is_image(&record.volume);
+        let (true, Some((namespace, name)), Ok(path)) = (is_directory, record.claim, local.path(&record.volume)) else {
+            continue;
+        };
+        match disk_usage(path).await {
+            Ok(used_bytes) => {
+                let share = DiskShare { used_bytes, requested_bytes: record.volume.size_bytes };
+                let uids = record.users.into_iter().map(|(uid, _)| uid).collect_tree();
+                claims.insert(format!("{namespace}/{name}"), (share, uids));
+            }
+            Err(error) => tracing::warn!(%error, namespace, claim = name, "failed to measure a volume"),
+        }
+    }
+    claims
 }
 
 /// The pods that run, with what they use.

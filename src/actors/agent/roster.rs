@@ -394,7 +394,7 @@ impl Roster {
 
     /// The node runs out of something, or no more.
     pub fn scarce(&mut self, scarce: Scarcity) {
-        self.scarce.send_if_modified(|known| std::mem::replace(known, scarce) != scarce);
+        self.scarce.send_if_modified(|known| std::mem::replace(known, scarce) != *known);
     }
 
     /// Compares the node object with the node.

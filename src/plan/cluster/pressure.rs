@@ -27,10 +27,12 @@ const MIN_RELIEF_PER_MILLE: u128 = 5;
 const CRITICAL: i32 = 2_000_000_000;
 
 /// What is scarce on a node, as its conditions tell it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Scarcity {
     /// `DiskPressure`.
     pub disk: bool,
+    /// Describes the local volume that fills the disk, if one does.
+    pub disk_cause: Option<String>,
     /// `MemoryPressure`.
     pub memory: bool,
     /// `PIDPressure`.
@@ -98,13 +100,20 @@ impl Candidate {
 /// Whose pod goes: first those that have more than they have asked for, of these the ones of the lowest priority, of these the
 /// one that is over by most. `None` where all are part of the cluster, or none has anything.
 pub fn victim(candidates: &[Candidate]) -> Option<&Candidate> {
-    let priority = |one: &Candidate| one.pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
-    let is_static = |one: &Candidate| one.pod.metadata.uid.as_deref().is_some_and(crate::pod::static_pod::is_static_uid);
-    let may_go = candidates.iter().filter(|one| one.used > 0 && priority(one) < CRITICAL && !is_static(one));
+    let may_go = candidates.iter().filter(|one| one.used > 0 && is_evictable(&one.pod));
     may_go.min_by_key(|one| {
         let over = i128::from(one.used) - i128::from(one.asked);
-        (over <= 0, priority(one), Reverse(over))
+        (over <= 0, priority(&one.pod), Reverse(over))
     })
+}
+
+/// Whether node pressure may evict the pod. Critical pods and static pods stay.
+pub fn is_evictable(pod: &Pod) -> bool {
+    priority(pod) < CRITICAL && !pod.metadata.uid.as_deref().is_some_and(crate::pod::static_pod::is_static_uid)
+}
+
+fn priority(pod: &Pod) -> i32 {
+    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
 }
 
 /// Whether evictions can free a noticeable part of a disk that lacks bytes. If other files filled it, such as the

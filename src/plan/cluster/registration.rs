@@ -347,8 +347,10 @@ fn conditions(facts: &NodeFacts) -> Value {
         ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
         ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
     ];
+    let cause = facts.scarce.disk_cause.as_ref().map_or_default(|cause| format!(": {cause}"));
+    let disk_message = format!("kubelet has disk pressure{cause}");
     let disk = [
-        ("KubeletHasDiskPressure", "kubelet has disk pressure"),
+        ("KubeletHasDiskPressure", disk_message.as_str()),
         ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
     ];
     let processes = [
