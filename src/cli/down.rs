@@ -72,6 +72,7 @@ pub fn run(flags: &DownFlags) -> Result<ExitCode, Failure> {
         return take_down(&settings, DownMode::Reset).map(|()| ExitCode::SUCCESS);
     }
     if flags.purge {
+        flags.confirmation.require_for(|| inventory::volumes(&settings))?;
         inventory::warn_of_pushed_images(&settings);
     }
     if flags.purge && flags.confirmation.is_needed() {

@@ -35,6 +35,7 @@ pub fn run(flags: &UninstallFlags) -> Result<ExitCode, Failure> {
     let files = files::installed(&layout, is_unit_own, flags.keep_data);
     let has_work = node.is_some() || package.is_some() || !files.is_empty();
     if let Some(node) = node.as_ref().filter(|_| !flags.keep_data) {
+        flags.confirmation.require_for(|| inventory::volumes(node))?;
         inventory::warn_if_member(node);
         inventory::warn_of_pushed_images(node);
     }

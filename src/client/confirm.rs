@@ -1,4 +1,4 @@
-//! Asks the user before a command destroys something. Scripts are never asked.
+//! Asks the user before a command destroys something. A script is not asked, and needs `--yes` to destroy volumes.
 
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
@@ -12,7 +12,7 @@ const ANSWER_LIMIT: u64 = 256;
 /// The `--yes` flag of a destructive command.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Confirmation {
-    /// Do not ask for confirmation (the command asks only on a terminal)
+    /// Do not ask for confirmation; without a terminal, needed only to delete local volumes
     #[arg(short, long)]
     pub yes: bool,
 }
@@ -21,6 +21,21 @@ impl Confirmation {
     /// Whether [`Self::ask`] would prompt. Use it to skip work that only the prompt needs.
     pub fn is_needed(self) -> bool {
         !self.yes && std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+    }
+
+    /// Refuses to destroy `volumes` if there is neither a terminal nor `--yes`, as in `ssh HOST shoal ...`.
+    ///
+    /// # Errors
+    /// In that case.
+    pub fn require_for(self, volumes: impl FnOnce() -> Vec<String>) -> Result<(), Failure> {
+        let volumes = if self.yes || self.is_needed() { Vec::new() } else { volumes() };
+        if volumes.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "nothing was changed, because there is no terminal to confirm the deletion of:\n  {}\nPass --yes to delete them",
+            volumes.join("\n  ")
+        )))
     }
 
     /// On a terminal, prints `heading` and one line for each of `effects`, then asks whether to continue.

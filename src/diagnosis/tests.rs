@@ -98,6 +98,8 @@ fn pod_that_cannot_start_names_the_cause() {
     expect(&[creating, mount], "Unknown", "waits for node a");
     expect(&[unschedulable("1 Insufficient cpu.")], "InsufficientResources", "at most 2 free");
     expect(&[unschedulable("1 node(s) had untolerated taint(s)")], "UntoleratedTaint", "toleration");
+    let full = object("Node", json!({}), conditions("DiskPressure", "True", "KubeletHasDiskPressure", "shop/logs"));
+    expect(&[unschedulable("1 node(s) had untolerated taint(s)"), full], "NodeDiskFull", "Node a: shop/logs");
 }
 
 #[test]

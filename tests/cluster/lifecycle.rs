@@ -141,6 +141,8 @@ fn purge_asks_on_a_terminal_and_uninstall_keeps_foreign_files() {
     for arguments in ["down --purge --data data", "uninstall --units ."] {
         let (succeeded, output) = ask(arguments, "n");
         assert!(!succeeded && output.contains("local volume pvc-1") && output.contains("[y/N]"), "{output}");
+        let refusal = shoal_in(top.path(), arguments).expect_err("there is no terminal");
+        assert!(refusal.contains("local volume pvc-1") && refusal.contains("--yes"), "{refusal}");
         assert!(data.join("volumes/pvc-1/rows").exists() && config.exists());
     }
     let (succeeded, output) = ask("uninstall --units . --data typo", "y");

@@ -79,7 +79,7 @@ async fn sweep_trash(
         let now = registry.world().clock.now();
         let own = Arc::clone(&volumes);
         let sweep = move || {
-            let released = own.release_trash_for(0);
+            let released = own.release_old_trash(now);
             if is_due {
                 own.expire_unfinished(now);
                 own.trash().expire(now)?;

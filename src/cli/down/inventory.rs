@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -48,7 +49,14 @@ pub fn data(settings: &NodeSettings) -> Vec<String> {
     } else {
         format!("the keys, images and copy of the cluster data of node {} in {directory}", settings.name)
     };
-    let files = names_in(&settings.data.join("volumes"));
+    [cluster].into_iter().chain(volumes(settings)).collect()
+}
+
+/// One line for each local volume that a purge deletes. It leaves a separate file system alone.
+pub fn volumes(settings: &NodeSettings) -> Vec<String> {
+    let directory = settings.data.join("volumes");
+    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
+    let files = if device(&directory) == device(&settings.data) { names_in(&directory) } else { BTreeSet::new() };
     let names = files.iter().map(|file| file.trim_end_matches(".img").trim_end_matches(".project"));
     let names: BTreeSet<&str> = names.filter(|name| !name.starts_with('.') && *name != "lost+found").collect_tree();
     let known = if names.is_empty() { None } else { persistent_volumes(&settings.data) }.unwrap_or_default();
@@ -58,7 +66,7 @@ pub fn data(settings: &NodeSettings) -> Vec<String> {
         let claim = claim.map(|claim| format!(" (PVC {}/{})", text(claim, "/namespace"), text(claim, "/name")));
         format!("local volume {name}{} and all data in it", claim.unwrap_or_default())
     });
-    [cluster].into_iter().chain(volumes).collect()
+    volumes.collect()
 }
 
 /// Warns that a purge deletes pushed images. It reads only the disk, because the node may be stopped or removed.

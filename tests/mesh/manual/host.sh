@@ -35,4 +35,4 @@ printf '[network]\nbridge = "%s"\n' "$bridge" >/etc/shoal/config.d/test.toml
 
 cd "$HOME"
 timeout --kill-after=5 240 bash --norc -e -o pipefail || true
-timeout --kill-after=5 60 shoal down --purge </dev/null >/dev/null 2>&1
+timeout --kill-after=5 60 shoal down --purge --yes </dev/null >/dev/null 2>&1

@@ -32,8 +32,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     one(
         "undo.max_volume_bytes",
         "size",
-        "Maximum disk space for the data of deleted local volumes on each node. It is released earlier if the disk runs low. 0: the data is deleted with its claim.",
-        |s, v| parse::size(v).map(|bytes| s.node.undo.max_volume_bytes = bytes),
+        "Maximum disk space for the data of deleted local volumes on each node. It is released earlier if the disk runs low. Empty: no limit. 0: the data is deleted with its claim.",
+        |s, v| if v.is_empty() { Ok(u64::MAX) } else { parse::size(v) }.map(|bytes| s.node.undo.max_volume_bytes = bytes),
     )
     .live(),
     one(

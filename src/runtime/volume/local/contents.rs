@@ -23,7 +23,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::label::{self, move_data, sync_parent};
 use super::passes::CopyPasses;
-use super::trash::{TRASH_AREA, VolumeTrash};
+use super::trash::{AgeFilter, TRASH_AREA, VolumeTrash};
 use super::{image, loop_device, quota};
 use crate::cgroup::freezer::PodFreezer;
 use crate::clock::uptime;
@@ -34,8 +34,9 @@ use crate::volume::freeze_gate::FreezeGate;
 use crate::volume::locks::NamedLocks;
 use crate::volume::persistent::{self, unless_missing};
 use crate::volume::record::{self, VolumeRecord};
+use crate::volume::space;
 use crate::{directory, mounts};
-use shoal_model::CollectTree as _;
+use shoal_model::{CollectTree as _, Timestamp};
 use shoal_node::volume::{ENFORCE, NodeVolume, PROVISIONER};
 use shoal_procedure::copies::CopyLabel;
 use shoal_transfer::{OmittedFiles, Stamp};
@@ -46,6 +47,8 @@ pub(super) const STAGING: &str = "staging";
 const MARGIN_PERCENT: u64 = 5;
 /// The limit of that margin on a large disk.
 const MAX_MARGIN_BYTES: u64 = 2 << 30;
+/// Deleted data stays this long unless its space is needed, or the disk is below the eviction threshold.
+const MIN_TRASH_AGE: Duration = Duration::from_hours(1);
 /// How long a freeze waits for containers that are being started.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -170,10 +173,22 @@ impl LocalVolumes {
     /// Releases the trash until more than `bytes` are spare, unless they would not fit anyway. Returns whether it had data.
     pub fn release_trash_for(&self, bytes: u64) -> io::Result<bool> {
         self.release_unfinished_for(bytes);
-        self.release_trash(bytes, true)
+        self.release_trash(bytes, true, None)
     }
 
-    fn release_trash(&self, bytes: u64, includes_replaced: bool) -> io::Result<bool> {
+    /// Restores the margin above the eviction threshold, but keeps the data of recent deletions.
+    pub fn release_old_trash(&self, now: Timestamp) -> io::Result<bool> {
+        self.release_unfinished_for(0);
+        let is_old = |deleted_at: Timestamp| now.since(deleted_at) >= MIN_TRASH_AGE;
+        self.release_trash(0, true, if self.is_below_threshold() { None } else { Some(&is_old) })
+    }
+
+    /// Whether the disk is so full that the node evicts pods.
+    pub(super) fn is_below_threshold(&self) -> bool {
+        space::measure(&self.root).is_ok_and(|disk| disk.lacks(self.settings.eviction_percent).is_some() || disk.free_bytes == 0)
+    }
+
+    fn release_trash(&self, bytes: u64, includes_replaced: bool, only: Option<AgeFilter<'_>>) -> io::Result<bool> {
         let has_space = || !self.spare_bytes().is_ok_and(|spare| spare <= bytes);
         if has_space() || !self.root.exists() {
             return Ok(false);
@@ -183,7 +198,7 @@ impl LocalVolumes {
         if bytes > free_bytes.saturating_add(self.trash.releasable_bytes(includes_replaced)?) {
             return Ok(false);
         }
-        self.trash.release_until(includes_replaced, &has_space)
+        self.trash.release_until(includes_replaced, only, &has_space)
     }
 
     /// Fails with `StorageFull` unless more than `bytes` are spare, after releasing the trash if that helps.
@@ -192,7 +207,7 @@ impl LocalVolumes {
         // The trash is not given up for a copy that would be refused anyway.
         if bytes >= self.spare_bytes()? && (bytes == 0 || bytes < self.spare_bytes_with(self.trash.bytes()?)?) {
             // The restore of one volume must not delete the data that the restore of another has just replaced.
-            self.release_trash(bytes, false)?;
+            self.release_trash(bytes, false, None)?;
         }
         let spare = self.spare_bytes()?;
         if bytes < spare {

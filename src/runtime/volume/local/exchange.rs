@@ -58,7 +58,7 @@ impl LocalVolumes {
             let deleted_at = slot.unused_time(request.now)?;
             let found = label::read(path)?;
             let is_wanted = found.is_some() && is_kept && this.trash().is_enabled();
-            let fits_trash = is_wanted && !this.spare_bytes().is_ok_and(|bytes| bytes == 0);
+            let fits_trash = is_wanted && !this.is_below_threshold();
             let cause = DeletionCause::Released { fits_trash };
             let is_image = Self::is_image(volume);
             // A volume that never got data was waiting for a restore, so its data is still that of its last deletion.

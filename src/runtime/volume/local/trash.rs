@@ -30,6 +30,9 @@ pub struct TrashLimits {
     pub max_bytes: u64,
 }
 
+/// Selects entries by the time of their deletion.
+pub(super) type AgeFilter<'a> = &'a dyn Fn(Timestamp) -> bool;
+
 /// One node's trash. Its methods block, except for the asynchronous ones and those that only read memory.
 pub struct VolumeTrash {
     path: PathBuf,
@@ -115,9 +118,15 @@ impl VolumeTrash {
     }
 
     /// Releases entries until `has_space`. Returns whether the trash had any.
-    pub(super) fn release_until(&self, includes_replaced: bool, has_space: &dyn Fn() -> bool) -> io::Result<bool> {
+    pub(super) fn release_until(
+        &self,
+        includes_replaced: bool,
+        only: Option<AgeFilter<'_>>,
+        has_space: &dyn Fn() -> bool,
+    ) -> io::Result<bool> {
         let _releasing = self.releasing.lock();
-        let entries = self.entries(includes_replaced)?;
+        let mut entries = self.entries(includes_replaced)?;
+        entries.retain(|entry| only.is_none_or(|is_selected| is_selected(entry.note.deleted_at)));
         let needed = plan(&entries, DeletionCause::DiskSpace).into_iter().take_while(|_| !has_space());
         let released = needed.map(|(entry, disposal)| self.release(entry, disposal, "the node needs the disk space"));
         released.fold(Ok(()), Result::and).map(|()| !entries.is_empty())
@@ -328,7 +337,7 @@ mod tests {
         let (_top, trash) = trash_with(&[("restoring", 1), ("a", 1), ("b", 1)]);
         let slot = trash.slot("restoring").unwrap();
         let checks = Cell::new(0);
-        assert!(trash.release_until(true, &|| checks.replace(checks.get() + 1) > 0).unwrap());
+        assert!(trash.release_until(true, None, &|| checks.replace(checks.get() + 1) > 0).unwrap());
         assert!(slot.find(TrashSelector::Last).unwrap().is_some());
         drop(slot);
         assert_eq!(names(&trash), ["b", "restoring"]);

@@ -126,6 +126,19 @@ async fn deletion_on_a_full_disk_is_reported_and_leaves_nothing_to_recover() {
 }
 
 #[tokio::test]
+async fn deletion_just_above_the_eviction_threshold_stays_for_an_hour() {
+    let disk = Disk::new().await;
+    disk.limit(u64::MAX);
+    fs::write(disk.volumes.root.join("v/large"), vec![1; (16 << 20) - (300 << 10)]).unwrap();
+    assert_eq!(disk.volumes.spare_bytes().unwrap(), 0);
+    disk.delete(10).await;
+    disk.volumes.release_old_trash(request().now + Duration::from_mins(59)).unwrap();
+    assert_eq!(disk.rows(".trash/v"), "first");
+    disk.volumes.release_old_trash(request().now + Duration::from_mins(61)).unwrap();
+    assert_eq!(disk.trash_files(), 0);
+}
+
+#[tokio::test]
 async fn trash_serves_a_later_deletion_only_if_the_volume_never_got_data() {
     let disk = Disk::new().await;
     disk.delete(10).await;
