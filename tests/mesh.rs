@@ -7,6 +7,7 @@ mod access;
 mod acme;
 mod addresses;
 mod autoscaling;
+mod automatic_backups;
 mod backups;
 mod certificates;
 #[cfg(test)]

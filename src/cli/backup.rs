@@ -4,6 +4,7 @@
 //! `repository` has the commands for backups with volume data, `volumes` restores that data, and `access` connects them.
 
 pub(crate) mod access;
+mod automatic;
 mod images;
 mod list;
 pub(crate) mod progress;
@@ -65,7 +66,7 @@ pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
 }
 
 fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
-    let keys = keys_to_read(flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
+    let keys = keys_to_read(path, flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
     let (head, objects) = verify(keys.reader(path).map_err(about(path))?).map_err(about(path))?;
     if flags.output.is_some() {
         std::println!("{}", serde_json::to_string_pretty(&json!({ "backups": 1, "problems": [] }))?);
@@ -78,8 +79,8 @@ fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn keys_to_read(passphrase_file: Option<&Path>, identity_file: Option<&Path>) -> Result<BackupKeys, Failure> {
-    match (passphrase_file, identity_file) {
+fn keys_to_read(backup: &Path, passphrase_file: Option<&Path>, identity_file: Option<&Path>) -> Result<BackupKeys, Failure> {
+    match (passphrase_file, identity_file.or(automatic::key_of(backup).as_deref())) {
         (Some(file), _) => BackupKeys::of_passphrase(file).map_err(about(file)),
         (_, Some(file)) => BackupKeys::of_identities(file).map_err(about(file)),
         _ => Ok(BackupKeys::default()),

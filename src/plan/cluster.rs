@@ -6,6 +6,7 @@
 //! `failure_policy` decides whether a pod is fenced and how long it tolerates a failed node.
 //! `backups` is the record of scheduled backups; `manifests` has the rules for the manifests directory.
 
+pub mod automatic_backups;
 pub mod backups;
 pub mod cloud;
 pub mod defaults;

@@ -32,7 +32,7 @@ mod program;
 mod read_file;
 mod record;
 mod secret_files;
-mod space;
+pub mod space;
 mod sub_path;
 
 use std::collections::BTreeMap;

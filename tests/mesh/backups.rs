@@ -80,9 +80,11 @@ fn a_cluster_is_backed_up_under_load_and_brought_back_while_it_runs() {
     });
 }
 
+/// The files of the schedule.
 fn listed(api: &Machine) -> Result<Vec<Value>, String> {
     let list = serde_json::from_str::<Value>(&api.try_shoal(&["backup", "list", "-o", "json"])?);
-    list.ok().and_then(|list| list.get("items")?.as_array().cloned()).ok_or_else(|| "no items".into())
+    let items = list.ok().and_then(|list| list.get("items")?.as_array().cloned()).ok_or("no items")?;
+    Ok(items.into_iter().filter(|file| !file["path"].to_string().contains("/automatic-backups/")).collect())
 }
 
 fn service(namespace: &str, address: &str) -> String {

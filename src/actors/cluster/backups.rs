@@ -2,8 +2,11 @@
 //! files on its own disk.
 //!
 //! `files` names, lists and writes the files; `record` stores the results and `metrics` exposes them. `repository` is
-//! the second schedule, for the backups with volume data that `volumes` takes.
+//! the second schedule, for the backups with volume data that `volumes` takes. `automatic` needs no setting, and keeps
+//! its files in `directory`.
 
+pub mod automatic;
+mod directory;
 mod files;
 mod metrics;
 pub(super) mod record;
@@ -170,7 +173,7 @@ impl Scheduler {
         let path = directory.join(files::name(now));
         let cluster = self.backups.live.bundle().signing().to_string();
         let head = Head { cluster, revision, time: now.rfc3339(), release: env!("CARGO_PKG_VERSION").into() };
-        files::write(store, &head, &path, &self.settings.recipients).await?;
+        files::write(store, &head, &path, &self.settings.recipients, 0).await?;
         tracing::info!(file = %path.display(), revision, "wrote a scheduled backup");
         files::describe(&writer.node(), now, path).await.map(Some)
     }

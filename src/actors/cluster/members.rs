@@ -28,6 +28,7 @@ use shoal_mesh::identity::{ADMIN, Identity, JoinToken, LiveIdentity, TokenRecord
 use shoal_mesh::member::{Life, View};
 use shoal_model::{NodeId, Timestamp};
 use shoal_plan::cluster::placement;
+use shoal_plan::cluster::automatic_backups::{BackupOccasion, ReplicaBackups};
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
@@ -128,6 +129,10 @@ impl Members {
 impl ClusterAdmin for Members {
     async fn open_volume_job(&self, node: &str) -> Result<shoal_mesh::fabric::Duplex, Status> {
         super::volume_jobs::open(&self.mesh, node, self.cluster_config.feature_level()).await
+    }
+
+    async fn back_up_before_restore(&self) -> Vec<ReplicaBackups> {
+        super::backups::automatic::take(&self.mesh, &self.quorum.store, BackupOccasion::Restore).await
     }
 
     async fn members(&self) -> Result<Value, Status> {

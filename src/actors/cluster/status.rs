@@ -59,8 +59,9 @@ impl Members {
         let store = &self.quorum.store;
         let barrier = async { matches!(timeout(LOST_AFTER, store.barrier()).await, Ok(Ok(_))) };
         let admission = admission_status::collect(&self.mesh, self.quorum.voters().collect());
-        let (is_current, survey, mut quorum, admission, only_links) =
-            tokio::join!(barrier, store.survey(), self.quorum.report(), admission, only_links(&self.mesh, store));
+        let (automatic, only_links) = (backups::automatic::list(&self.mesh, store), only_links(&self.mesh, store));
+        let (is_current, survey, mut quorum, admission, only_links, automatic_backups) =
+            tokio::join!(barrier, store.survey(), self.quorum.report(), admission, only_links, automatic);
         for replica in &mut quorum.replicas {
             let responded = |id| survey.others.iter().any(|one| one.replica.raft_id == id && one.end.is_some());
             replica.reachable = Some(replica.raft_id == store.raft_id() || responded(replica.raft_id));
@@ -85,6 +86,7 @@ impl Members {
             restoring: restore.is_some(),
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
             backups: backups::status(store, self.world.clock.now()),
+            automatic_backups,
             volume_backups: coverage.flatten().filter(|coverage| coverage.total > 0),
             pushed_images: crate::pushed_images::copies::evaluate(store, &self.mesh),
             manifests: manifests::status(store),

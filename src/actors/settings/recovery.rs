@@ -6,6 +6,8 @@ use std::time::Duration;
 /// Backups on a schedule. Those of the node that leads count.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupSettings {
+    /// Whether each replica backs up the objects to its own disk.
+    pub automatic: bool,
     /// Where to; empty for none.
     pub directory: PathBuf,
     /// The repository for backups with volume data; empty for none.

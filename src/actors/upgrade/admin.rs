@@ -5,8 +5,10 @@ use bytes::Bytes;
 
 use super::node::UpgradeNode;
 use super::record::StoredOperation;
+use crate::cluster::backups::automatic;
 use shoal_api::handlers::cluster_admin::upgrade::{UpgradeAdmin, UpgradeDryRun, UpgradeRequest};
 use shoal_kube::status::{Reason, Status};
+use shoal_plan::cluster::automatic_backups::BackupOccasion;
 use shoal_procedure::upgrade::node::{NodeActivity, UpgradeCommand, UpgradeStatus};
 use shoal_procedure::upgrade::operation::{Checksum, HealthGate, UpgradeGoal, UpgradeOffer, UpgradeOperation};
 use shoal_procedure::upgrade::planner::{self, UpgradeAction};
@@ -67,6 +69,9 @@ impl UpgradeAdmin for UpgradeNode {
         let cluster = self.peers.observe().await;
         let goal = &operation.goal;
         rules::admit(goal, latest.as_ref(), &cluster).map_err(|reason| refusal(goal.name(), &reason))?;
+        if matches!(goal, UpgradeGoal::Upgrade(_)) {
+            automatic::take(&self.peers.mesh, store, BackupOccasion::Upgrade).await;
+        }
         stored.replace(store, &operation).await?;
         tracing::info!(goal = ?operation.goal, user = operation.user, "started an upgrade operation");
         Ok(operation)

@@ -8,10 +8,12 @@ use tokio::time::Instant;
 use super::node::UpgradeNode;
 use super::record::StoredOperation;
 use super::test_pod;
+use crate::cluster::backups::automatic;
 use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::status::Status;
 use shoal_model::Revision;
+use shoal_plan::cluster::automatic_backups::BackupOccasion;
 use shoal_procedure::upgrade::node::{NodeActivity, ObservedCluster, TestPodState};
 use shoal_procedure::upgrade::operation::UpgradeOperation;
 use shoal_procedure::upgrade::planner::{self, UpgradeAction};
@@ -180,6 +182,7 @@ async fn raise_after_delay(
 }
 
 async fn raise_level(node: &UpgradeNode) -> Result<(), Status> {
+    automatic::take(&node.peers.mesh, &node.peers.store, BackupOccasion::Finalization).await;
     let level = node.peers.store.raise_level().await.map_err(|error| store_failure(&error))?;
     tracing::info!(level, "updated the cluster's feature level");
     Ok(())

@@ -48,6 +48,7 @@ use shoal_mesh::fabric::Duplex;
 use shoal_mesh::identity::ADMIN;
 use shoal_model::authority::MAX_OVERLAP;
 pub use shoal_model::well_known::MAX_TOKEN_TTL;
+use shoal_plan::cluster::automatic_backups::ReplicaBackups;
 use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
@@ -136,6 +137,11 @@ pub trait ClusterAdmin: Send + Sync + 'static {
         Err(Status::no_such_path())
     }
 
+    /// Makes each replica back up the objects, and returns their new files.
+    async fn back_up_before_restore(&self) -> Vec<ReplicaBackups> {
+        Vec::new()
+    }
+
     /// The change logs of the other replicas. `None` if this node cannot query them.
     fn peer_change_logs(&self) -> Option<&dyn changes::PeerChangeLogs> {
         None
@@ -183,6 +189,7 @@ enum Ask {
     Recovery,
     Recover,
     Backup,
+    BackupBeforeRestore,
     Restore(backup::RestoreStep),
     MoveActor(String),
     Leave(String),
@@ -287,6 +294,7 @@ async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result
         Ask::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
         // Served before: they need the store.
         Ask::Backup | Ask::Restore(_) | Ask::Access(_) => Err(Status::no_such_path()),
+        Ask::BackupBeforeRestore => Ok(json!(cluster.back_up_before_restore().await)),
         Ask::Recovery => cluster.recovery().await,
         Ask::Recover => {
             let wanted: RecoverRequest = read(body).await?;
@@ -366,6 +374,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         ("GET" | "HEAD", ["recover"]) => Ok(Ask::Recovery),
         ("POST", ["recover"]) => Ok(Ask::Recover),
         ("GET", ["backup"]) => Ok(Ask::Backup),
+        ("POST", ["backup", "before-restore"]) => Ok(Ask::BackupBeforeRestore),
         ("POST", ["restore", step @ ..]) => backup::RestoreStep::parse(step).map(Ask::Restore),
         ("POST", ["actors", actor, "move"]) => Ok(Ask::MoveActor(name(actor)?)),
         ("POST", ["members", node, "leave"]) => Ok(Ask::Leave(name(node)?)),

@@ -1,49 +1,42 @@
-//! `shoal backup list`: the scheduled backups on all nodes, from the cluster's record.
+//! `shoal backup list`: the automatic backups of the replicas, and the scheduled ones from the cluster's record.
 
 use std::process::ExitCode;
 
+use serde::Deserialize as _;
 use serde_json::json;
 
 use super::progress::format_size;
 use crate::arguments::backup::BackupFlags;
-use crate::client::Session;
+use crate::client::{JSON, Session};
 use crate::failure::Failure;
 use crate::get::table::ObjectTable;
 use shoal_kube::json::at;
+use shoal_plan::cluster::automatic_backups::ReplicaBackups;
 use shoal_plan::cluster::backups::{BackupHistory, BackupRecord, CONFIG_MAP, KEY, MAX_FILES, REPOSITORY_CONFIG_MAP};
 use shoal_world::clock::{Clock as _, SystemClock};
 
 pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCode, Failure> {
-    let files = read_history(session, CONFIG_MAP).await?;
-    if files.is_none() && session.find("/shoal/v1/status").await?.is_none() {
-        return Err(Failure::new(
-            "failed to list backups: the server runs an older release, which does not record them; upgrade it, or \
-             look in backup.directory on each voter",
-        ));
-    }
-    let mut history = files.unwrap_or_default();
+    let mut history = read_history(session, CONFIG_MAP).await?.unwrap_or_default();
+    let automatic = Vec::<ReplicaBackups>::deserialize(at(&session.get("/shoal/v1/status", JSON).await?, "/automaticBackups"));
+    let automatic = automatic.unwrap_or_default();
     let status = history.status(SystemClock.now()).unwrap_or_default();
     let repository = read_history(session, REPOSITORY_CONFIG_MAP).await?.unwrap_or_default();
     let repository_status = repository.status(SystemClock.now());
-    let is_scheduled = history.schedule.is_some() || repository.schedule.is_some();
+    let has_repository = repository.schedule.is_some();
     history.files.extend(repository.files);
+    history.files.extend(automatic.iter().flat_map(|replica| replica.files.clone()));
     history.files.sort();
     if flags.output.is_some() {
         let list = json!({
             "items": history.files, "schedule": status.schedule, "lastSuccess": status.last_success,
             "lastFailure": status.last_failure, "failuresTotal": status.failures_total, "problem": status.problem,
-            "repository": repository_status,
+            "repository": repository_status, "automatic": automatic,
         });
         std::println!("{}", serde_json::to_string_pretty(&list)?);
         return Ok(ExitCode::SUCCESS);
     }
     if history.files.is_empty() {
-        let advice = if is_scheduled {
-            ""
-        } else {
-            "; set backup.repository, or backup.directory for only the objects, to schedule them"
-        };
-        eprintln!("no scheduled backups found{advice}");
+        eprintln!("no backups found");
     } else {
         let columns = ["TIME", "NODE", "SIZE", "ENCRYPTED", "PATH"];
         print!("{}", ObjectTable::plain(&columns, history.files.iter().map(row).collect()).render(false));
@@ -51,7 +44,14 @@ pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCo
     if history.files.len() >= MAX_FILES {
         eprintln!("note: only the newest {MAX_FILES} backups are listed");
     }
-    for problem in status.problem.into_iter().chain(repository_status.and_then(|status| status.problem)) {
+    if !has_repository {
+        eprintln!("note: no schedule saves volume data; set backup.repository");
+    }
+    for BackupRecord { node, path, .. } in automatic.iter().filter_map(|replica| replica.former.as_ref()) {
+        eprintln!("note: the last backup of the former cluster of node {node} is {path}");
+    }
+    let failed = automatic.iter().filter_map(|one| Some(format!("node {}: {}", one.node, one.problem.as_ref()?)));
+    for problem in status.problem.into_iter().chain(repository_status.and_then(|status| status.problem)).chain(failed) {
         eprintln!("warning: {problem}");
     }
     Ok(ExitCode::SUCCESS)

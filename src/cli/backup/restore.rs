@@ -18,7 +18,7 @@ use super::report::RestoreReport;
 use super::survey::find_in_trash;
 use super::versions::ChosenBackup;
 use super::volumes::{VolumeRestore, map_nodes};
-use super::{about, beside, fetch, keys_to_read};
+use super::{about, automatic, beside, fetch, keys_to_read};
 use crate::arguments::backup::RestoreFlags;
 use crate::client::{self, JSON, Session, escape};
 use crate::config::require_encryption;
@@ -92,6 +92,7 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
             None => Vec::new(),
         };
         images.transfer().await?;
+        eprintln!("{}", automatic::save_before_restore(&session, namespace).await);
         let mut run = RestoreRun::begin(&session, namespace).await?;
         let report = run.apply(backup, &scratch, &mapping, images).await.inspect_err(|_| run.report_interruption())?;
         if let Some(repository) = repository {
@@ -138,7 +139,7 @@ fn open(flags: &RestoreFlags, path: &Path) -> Result<(Box<dyn BackupBytes>, Opti
         let (chosen, objects) = ChosenBackup::open(flags, path)?;
         return Ok((Box::new(Cursor::new(objects)), Some(chosen)));
     }
-    let keys = keys_to_read(flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
+    let keys = keys_to_read(path, flags.passphrase_file.as_deref(), flags.identity_file.as_deref())?;
     let backup = keys.reader(path).map_err(about(path))?;
     if flags.backup.is_some() || flags.overwrite_volumes.is_some() {
         return Err(Failure::usage("--backup and --overwrite-volumes need a repository; a file has no volume data"));

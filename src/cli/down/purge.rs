@@ -17,6 +17,8 @@ const OWN_ENTRIES: &[&str] = &[
     "admin.kubeconfig",
     "agent.revision",
     "audit",
+    "automatic-backups",
+    "backup.key",
     "cluster-settings.json",
     "cni",
     "contacts.json",

@@ -1,6 +1,7 @@
 //! The lines of `shoal status` about backups, the manifests directories and TLS certificates.
 
 use shoal_kube::print::human_duration;
+use shoal_plan::cluster::automatic_backups::ReplicaBackups;
 use shoal_plan::cluster::backups::BackupStatus;
 use shoal_plan::cluster::manifests::ManifestStatus;
 use shoal_plan::cluster::status::certificates::CertificateStatus;
@@ -12,7 +13,8 @@ const MAX_VOLUME_LINES: usize = 5;
 
 /// Prints the lines, if the cluster uses these features.
 pub fn print(report: &StatusReport) {
-    let backups = report.backups.as_ref().map_or_default(backup_lines);
+    let mut backups = report.backups.as_ref().map_or_default(backup_lines);
+    backups.extend(automatic_line(&report.automatic_backups));
     let volumes = report.volume_backups.as_ref().map_or_default(volume_lines);
     let images = report.pushed_images.as_ref().map_or_default(image_lines);
     let manifests = report.manifests.as_ref().map_or_default(manifest_lines);
@@ -37,6 +39,12 @@ fn image_lines(images: &ImageCopies) -> Vec<String> {
         lines.extend(named.take(MAX_VOLUME_LINES).map(|(image, _)| format!("{image}: {state}")));
     }
     lines
+}
+
+fn automatic_line(replicas: &[ReplicaBackups]) -> Option<String> {
+    let newest = replicas.iter().filter_map(|replica| replica.files.last()).map(|file| &file.time).max()?;
+    let nodes: Vec<_> = replicas.iter().filter(|one| !one.files.is_empty()).map(|one| one.node.as_str()).collect();
+    Some(format!("automatic on {}; newest: {newest} (objects only, no volume data)", nodes.join(", ")))
 }
 
 fn backup_lines(backups: &BackupStatus) -> Vec<String> {

@@ -63,6 +63,9 @@ pub struct StatusReport {
     pub restoring_namespace: Option<String>,
     /// Scheduled backups; `None` if there are none, and on a worker.
     pub backups: Option<BackupStatus>,
+    /// The automatic backups of each replica that responds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub automatic_backups: Vec<super::automatic_backups::ReplicaBackups>,
     /// The backups of local volumes, which do not affect the verdict. `None` without such volumes, and on a worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_backups: Option<BackupCoverage>,

@@ -11,6 +11,7 @@ use crate::authz::is_administrator;
 use crate::identity::Identity;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
+use shoal_plan::cluster::automatic_backups;
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};
 use shoal_plan::net::boundary::ROUTED_FROM;
 use shoal_plan::rights::{Access, Rights};
@@ -43,14 +44,15 @@ impl Admission for ProtectSettings {
     }
 }
 
-/// Older nodes do not know `network.routed_from`. A new cluster has level 0 until its first node has started.
+/// Older nodes do not know these settings. A new cluster has level 0 until its first node has started.
 fn check_level(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
-    let value = |config_map: &Value| config_map.get("data")?.get(ROUTED_FROM).cloned();
-    let is_early = (1..level::CLOSED_DEFAULTS).contains(&request.store.level());
-    if is_early && value(object).is_some() && value(object) != request.old.and_then(value) {
-        let needed = level::CLOSED_DEFAULTS;
-        let reason = format!("{ROUTED_FROM} needs feature level {needed}; upgrade all nodes and finalize the upgrade");
-        return Err(Status::forbidden("", id::CONFIG_MAPS.plural, NAME, &reason));
+    let needed = level::CLOSED_DEFAULTS;
+    for key in [ROUTED_FROM, automatic_backups::SETTING].into_iter().filter(|_| (1..needed).contains(&request.store.level())) {
+        let value = |config_map: &Value| config_map.get("data")?.get(key).cloned();
+        if value(object).is_some() && value(object) != request.old.and_then(value) {
+            let reason = format!("{key} needs feature level {needed}; upgrade all nodes and finalize the upgrade");
+            return Err(Status::forbidden("", id::CONFIG_MAPS.plural, NAME, &reason));
+        }
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::Error;
 use shoal_node::machine::DiskSpace;
 
 /// The file system of `directory`, which need not exist yet.
-pub(super) fn measure(directory: &Path) -> Result<DiskSpace, Error> {
+pub fn measure(directory: &Path) -> Result<DiskSpace, Error> {
     let at = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let found = statvfs(at).map_err(|error| Error::System(format!("cannot measure the disk usage: {error}")))?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read, Seek, Write};
 use std::path::Path;
 
+use age::secrecy::ExposeSecret as _;
 use age::stream::StreamWriter;
 use age::{Decryptor, Encryptor, IdentityFile, scrypt, x25519};
 use shoal_model::text;
@@ -123,6 +124,18 @@ impl BackupKeys {
             }
         }
     }
+}
+
+/// A new private key, as `age-keygen` writes it.
+#[expect(deprecated, reason = "X25519 keys are what `age-keygen` writes")]
+pub fn generate_identity() -> String {
+    x25519::Identity::generate().to_string().expose_secret().to_owned()
+}
+
+/// The public key of a private key; `None` if `identity` is none.
+#[expect(deprecated, reason = "X25519 keys are what `age-keygen` writes")]
+pub fn recipient_of(identity: &str) -> Option<String> {
+    Some(identity.parse::<x25519::Identity>().ok()?.to_public().to_string())
 }
 
 /// Whether the file at `path` is encrypted with age.

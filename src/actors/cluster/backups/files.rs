@@ -7,6 +7,7 @@ use futures::StreamExt as _;
 
 use shoal_model::Timestamp;
 use shoal_plan::cluster::backups::BackupRecord;
+use shoal_runtime::volume::space;
 use shoal_store::Store;
 use shoal_store::backup::encryption::{BackupFile, BackupKeys, is_encrypted};
 use shoal_store::backup::{Head, chunks};
@@ -56,8 +57,15 @@ pub(super) async fn describe(node: &str, time: Timestamp, path: PathBuf) -> io::
     .await?
 }
 
-/// Writes one (mode 0600), as a whole or not at all; plain where there are no recipients.
-pub(super) async fn write(store: &Store, head: &Head, path: &Path, recipients: &[String]) -> io::Result<()> {
+/// Writes one (mode 0600), as a whole or not at all; plain where there are no recipients. It fails before less than
+/// `min_free_percent` of the disk is free.
+pub(super) async fn write(
+    store: &Store,
+    head: &Head,
+    path: &Path,
+    recipients: &[String],
+    min_free_percent: u64,
+) -> io::Result<()> {
     let draft = path.with_extension("backup.part");
     let written = async {
         let mut options = tokio::fs::OpenOptions::new();
@@ -68,7 +76,9 @@ pub(super) async fn write(store: &Store, head: &Head, path: &Path, recipients: &
         };
         let mut chunks = std::pin::pin!(chunks(store.clone(), head));
         while let Some(chunk) = chunks.next().await {
-            file = spawn_blocking(move || file.write(&chunk?).map(|()| file)).await??;
+            let (chunk, draft) = (chunk?, draft.clone());
+            let write = move || check_space(&draft, chunk.len(), min_free_percent).and_then(|()| file.write(&chunk)).map(|()| file);
+            file = spawn_blocking(write).await??;
         }
         spawn_blocking(move || file.finish()).await??;
         tokio::fs::rename(&draft, path).await?;
@@ -79,6 +89,13 @@ pub(super) async fn write(store: &Store, head: &Head, path: &Path, recipients: &
         let _ = tokio::fs::remove_file(&draft).await;
     }
     written
+}
+
+fn check_space(path: &Path, bytes: usize, min_free_percent: u64) -> io::Result<()> {
+    let mut disk = space::measure(path).map_err(io::Error::other)?;
+    disk.free_bytes = disk.free_bytes.saturating_sub(bytes as u64);
+    let message = "the disk would have less free space than agent.least_free_disk";
+    disk.lacks(min_free_percent).map_or(Ok(()), |_| Err(io::Error::new(io::ErrorKind::StorageFull, message)))
 }
 
 #[cfg(test)]
@@ -125,10 +142,12 @@ mod tests {
         let head = Head { cluster: "c".into(), revision: store.revision().0, time: "t".into(), release: "r".into() };
         store.commit(put("later".into())).await.unwrap();
         let path = dir.path().join("b");
-        write(&store, &head, &path, &[]).await.unwrap();
+        assert_eq!(write(&store, &head, &path, &[], 100).await.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert!(list(dir.path(), DRAFT_END).await.unwrap().is_empty() && !path.exists());
+        write(&store, &head, &path, &[], 0).await.unwrap();
         assert_eq!(verify(std::fs::File::open(&path).unwrap()).unwrap(), (head.clone(), 50));
         store.compact(Revision(store.revision().0)).await.unwrap();
-        assert!(write(&store, &head, &path, &[]).await.is_err(), "that revision is not retained any more");
+        assert!(write(&store, &head, &path, &[], 0).await.is_err(), "that revision is not retained any more");
         assert_eq!(verify(std::fs::File::open(&path).unwrap()).unwrap().1, 50, "the last one is still there");
     }
 }

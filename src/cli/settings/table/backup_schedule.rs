@@ -9,6 +9,12 @@ use shoal_archive::RepositoryLocation;
 use shoal_store::backup::encryption::BackupKeys;
 
 pub(super) const SETTINGS: &[Setting] = &[
+    one(
+        "backup.automatic",
+        "true or false",
+        "Whether each replica writes encrypted backups of all objects to `automatic-backups` in its data directory: at least every 12 hours if they changed, and before a restore, an upgrade or a finalization.",
+        |s, v| parse::truth(v).map(|automatic| s.node.backup.automatic = automatic),
+    ).live(),
     many(
         "backup.recipients",
         "list of keys",

@@ -1,6 +1,7 @@
 //! The tasks that work on directories of the host: scheduled backups and the manifests directory.
 
 use super::ClusterServices;
+use crate::cluster::backups::automatic::AutomaticBackups;
 use crate::cluster::backups::{BackupMetrics, Backups};
 use crate::cluster::manifests::ManifestDirectory;
 use crate::cluster::replica_writes::ReplicaWriter;
@@ -15,8 +16,9 @@ impl ClusterServices<'_> {
         let writer =
             ReplicaWriter { registry: core.registry.clone(), mesh: body.mesh.clone(), agent: core.agent.clone() };
         let manifests = ManifestDirectory::child(self.settings, writer.clone());
+        let automatic = AutomaticBackups::new(writer.clone(), body.live.clone(), self.settings.live());
         if body.follower.is_some() {
-            return manifests.into_iter().collect();
+            return manifests.into_iter().chain(automatic.cleanup_child()).collect();
         }
         writer.export();
         let metrics = BackupMetrics(core.registry.store().clone());
@@ -26,6 +28,6 @@ impl ClusterServices<'_> {
         let images = ImageCopyMetrics { store: core.registry.store().clone(), mesh: body.mesh.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(images)));
         let backups = Backups { writer, live: body.live.clone(), settings: self.settings.live() };
-        manifests.into_iter().chain([backups.child()]).collect()
+        manifests.into_iter().chain([backups.child(), automatic.child()]).collect()
     }
 }
