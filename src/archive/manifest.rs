@@ -31,7 +31,7 @@ pub struct BackupManifest {
     /// Local volumes that could not be saved. The backup is complete only if there are none.
     /// See also [`Self::is_saved_alone`].
     pub missing: Vec<OmittedVolume>,
-    /// Volumes that were not to be saved: those of other drivers, excluded ones, and those deleted during the backup.
+    /// Volumes that were not to be saved: those of other drivers, inline and excluded ones, and those deleted during the backup.
     pub skipped: Vec<OmittedVolume>,
     /// The names of the volumes that share a pod, and so an instant.
     #[serde(default)]

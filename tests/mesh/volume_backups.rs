@@ -83,6 +83,7 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     schedule_a_backup(&a, &repository, &file(&b, "log"));
     assert_eq!(copies(&a, "live").len(), 1);
     assert_eq!(copies(&a, "backup").len(), 1);
+    missing_repository_is_a_failure(&a, &repository);
     manual_backup_counts(&a, &Repository { path: path("manual"), passphrase: path("passphrase") });
     copies_need_an_administrator(&a, &path("kubeconfig"));
 
@@ -138,6 +139,19 @@ fn schedule_a_backup(leader: &Machine, repository: &Repository, busy_file: &Path
     wait_for_coverage(leader, "1 with a recent backup", 0);
     let backups = repository.backups(leader);
     assert!(matches!(&*backups, [only] if only.get("firstAttempt").is_some_and(Value::is_string)), "{backups:?}");
+}
+
+/// As when the repository's disk is not mounted.
+fn missing_repository_is_a_failure(leader: &Machine, repository: &Repository) {
+    let away = format!("{}.away", repository.path);
+    fs::rename(&repository.path, &away).expect("a rename");
+    let refusal = repository.run(leader, &["backup", "--volumes"], &[]).expect_err("there is no repository");
+    assert!(refusal.contains("--new-repository"), "{refusal}");
+    wait_for_coverage(leader, "1 with no backup", 0);
+    assert!(copies(leader, "backup").is_empty());
+    assert!(!PathBuf::from(&repository.path).join("cluster/config").exists());
+    let _ = fs::remove_dir_all(&repository.path);
+    fs::rename(&away, &repository.path).expect("a rename");
 }
 
 fn manual_backup_counts(voter: &Machine, repository: &Repository) {

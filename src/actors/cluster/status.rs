@@ -88,6 +88,7 @@ impl Members {
             backups: backups::status(store, self.world.clock.now()),
             automatic_backups,
             volume_backups: coverage.flatten().filter(|coverage| coverage.total > 0),
+            unsaved_volumes: volume_coverage::unsaved(store, snapshot.list(id::PODS, None).map(AsRef::as_ref)),
             pushed_images: crate::pushed_images::copies::evaluate(store, &self.mesh),
             manifests: manifests::status(store),
             certificates,

@@ -1,5 +1,6 @@
 //! Maintains the index of volume backups, and reports the volumes that have no recent backup.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,17 +17,22 @@ use super::backups::volumes::blocking;
 use super::cluster_config::{self, ClusterConfig, Entries};
 use shoal_archive::{BackupManifest, BackupRepository, RepositoryLocation, holds_images};
 use shoal_kube::json::text;
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::Status;
-use shoal_model::{ObjectKey, Scope, SharedSort as _, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Scope, SharedSort as _, Timestamp};
 use shoal_plan::cluster::backups::REPOSITORY_CONFIG_MAP;
 use shoal_plan::cluster::restore::mapping;
+use shoal_plan::pod::data;
 use shoal_plan::select;
 use shoal_plan::storage::coverage::{BackupCandidate, BackupCoverage, BackupIndex, CONFIG_MAP, IndexedVolumes, KEY};
 use shoal_procedure::copies::DataIdentity;
 use shoal_store::Store;
 use shoal_view::Stored as _;
 use shoal_world::clock::Clock;
+
+/// The most volumes without any kind of backup that a status response names.
+const MAX_UNSAVED: usize = 100;
 
 /// Evaluates the local replica at each scrape.
 pub struct CoverageMetrics {
@@ -39,15 +45,44 @@ pub async fn record(config: &ClusterConfig, repository: Arc<BackupRepository>, l
     let recorded = async {
         let listing = blocking(move || repository.list()).await.map_err(|error| Status::internal(error.to_string()))?;
         let volumes = index_volumes(&listing.backups, Some(&config.cluster_uid()));
-        let update = |entries: Option<&Entries>| -> Result<Entries, Status> {
-            let encoded = parse(entries).encode_with(&index_key(location), volumes.clone());
-            Ok(Entries::from([(KEY.to_owned(), encoded.map_err(|error| Status::internal(error.to_string()))?)]))
-        };
-        config.change(id::CONFIG_MAPS, CONFIG_MAP, update).await
+        replace(config, location, &|_| volumes.clone()).await
     };
     if let Err(status) = Box::pin(recorded).await {
         tracing::warn!(error = %status.message, "failed to update the index of volume backups; the next backup updates it");
     }
+}
+
+/// Stops counting the backups at `location`, until a backup can read the repository again.
+pub async fn forget(config: &ClusterConfig, location: &str) -> Result<(), Status> {
+    if config.read(id::CONFIG_MAPS, CONFIG_MAP)?.is_none() {
+        return Ok(());
+    }
+    replace(config, location, &|index| index.without_backups(&index_key(location))).await
+}
+
+async fn replace(
+    config: &ClusterConfig,
+    location: &str,
+    volumes: &(dyn Fn(&BackupIndex) -> IndexedVolumes + Sync),
+) -> Result<(), Status> {
+    let update = |entries: Option<&Entries>| -> Result<Entries, Status> {
+        let index = parse(entries);
+        let volumes = volumes(&index);
+        let encoded = index.encode_with(&index_key(location), volumes);
+        Ok(Entries::from([(KEY.to_owned(), encoded.map_err(|error| Status::internal(error.to_string()))?)]))
+    };
+    config.change(id::CONFIG_MAPS, CONFIG_MAP, update).await
+}
+
+/// The data that no backup saves: bound volumes of other drivers, and the inline volumes of `pods`.
+pub fn unsaved<'a>(store: &Store, pods: impl Iterator<Item = &'a Object>) -> Vec<String> {
+    let volumes = store.list(&Scope::resource(id::PERSISTENT_VOLUMES, None), None, None, 0);
+    let volumes = volumes.iter().flat_map(|page| &page.records).filter_map(|record| record.object().value().ok());
+    let is_foreign = |volume: &Value| mapping::node_of(volume).is_none() && text(volume, "/status/phase") == "Bound";
+    let claims = volumes.filter(|volume| is_foreign(volume) && !is_excluded(store, volume));
+    let claims = claims.map(|volume| format!("volume {} (claim {})", text(&volume, "/metadata/name"), claim_of(&volume)));
+    let inline = pods.flat_map(data::inline_volumes).map(|(volume, workload)| format!("{volume} ({workload})"));
+    claims.chain(inline).collect_tree::<BTreeSet<_>>().into_iter().take(MAX_UNSAVED).collect()
 }
 
 /// The volumes in `backups`, which are sorted by time. With `cluster`, only those of the cluster with that UID.
@@ -139,16 +174,20 @@ fn candidate(store: &Store, volume: &Value) -> Option<BackupCandidate> {
     if mapping::node_of(volume).is_none() || !mapping::has_data(volume) {
         return None;
     }
-    let namespace = text(volume, "/spec/claimRef/namespace");
-    let claim =
-        store.get(&ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, namespace, text(volume, "/spec/claimRef/name")));
-    let claim = claim.map(|claim| claim.object()).filter(|claim| claim.uid() == text(volume, "/spec/claimRef/uid"));
     Some(BackupCandidate {
         volume: text(volume, "/metadata/name").to_owned(),
         claim: claim_of(volume),
         created: Timestamp::parse(text(volume, "/metadata/creationTimestamp")).unwrap_or_default(),
-        is_excluded: claim.is_some_and(|claim| select::annotation(&claim, "shoal.dev/backup") == Some("false")),
+        is_excluded: is_excluded(store, volume),
     })
+}
+
+fn is_excluded(store: &Store, volume: &Value) -> bool {
+    let namespace = text(volume, "/spec/claimRef/namespace");
+    let claim =
+        store.get(&ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, namespace, text(volume, "/spec/claimRef/name")));
+    let claim = claim.map(|claim| claim.object()).filter(|claim| claim.uid() == text(volume, "/spec/claimRef/uid"));
+    claim.is_some_and(|claim| select::annotation(&claim, "shoal.dev/backup") == Some("false"))
 }
 
 fn parse(entries: Option<&Entries>) -> BackupIndex {

@@ -60,6 +60,9 @@ pub struct BackupFlags {
     /// With --volumes: if the last backup is partial and began in the last 12 hours, save only the volumes that it lacks
     #[arg(long, requires = "volumes")]
     pub retry: bool,
+    /// With --volumes: create a repository although the cluster has recorded backups at this location
+    #[arg(long, requires = "volumes")]
+    pub new_repository: bool,
     /// With `prune`: also delete the last versions of these PersistentVolumes from expired backups
     #[arg(long, value_name = "PV,...", value_delimiter = ',', requires_all = ["keep", "repository"])]
     pub forget_volume: Vec<String>,

@@ -16,6 +16,7 @@ use crate::arguments::backup::BackupFlags;
 use crate::client::{self, Session};
 use crate::failure::{FAILED, Failure};
 use crate::get::table::ObjectTable;
+use crate::volume::backup_record;
 use shoal_actors::cluster::backups::volumes;
 use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume};
 use shoal_archive::{FORGET_ADVICE, expired_forgetting, holds_images, newest_versions};
@@ -36,7 +37,14 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
     let mut objects = Vec::new();
     let stream = session.client.request_stream(request).await.map_err(|error| session.explain(error))?;
     stream.compat().read_to_end(&mut objects).await?;
-    let repository = Arc::new(volumes::blocking(move || BackupRepository::open(&location, &secrets, true)).await?);
+    let may_create = flags.new_repository || !backup_record::knows(&session, &name).await?;
+    let repository = match volumes::blocking(move || BackupRepository::open(&location, &secrets, may_create)).await {
+        Err(Error::Absent(_)) => {
+            backup_record::forget(&session, &name).await;
+            return Err(Failure::new(volumes::MISSING_REPOSITORY).context(&name));
+        }
+        opened => Arc::new(opened?),
+    };
     let hosts = ApiHosts::new(&session);
     let retry_since = flags.retry.then_some(Timestamp(time.0 - MAX_RETRIED_AGE.as_micros() as i64));
     let manifest = volumes::back_up(&hosts, &repository, objects.into(), time, false, retry_since).await;
@@ -56,7 +64,7 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
             }
         }
     }
-    crate::volume::backup_record::update(&session, repository, &name).await;
+    backup_record::update(&session, repository, &name).await;
     Ok(exit_code(is_failed))
 }
 
@@ -139,9 +147,10 @@ fn print_kept(expiry: &Expiry) {
     }
 }
 
-/// Names the volumes that the cluster of the newest backup no longer saves.
+/// Names the data that the newest backup lacks, and the volumes that its cluster no longer saves.
 fn print_last_versions(backups: &[BackupManifest]) {
     let Some(newest) = backups.last() else { return };
+    print_skipped(newest);
     let expected = newest.expected_volumes();
     let mut versions = newest_versions(backups, &newest.cluster);
     versions.retain(|name, _| !expected.contains(name));
@@ -185,9 +194,7 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
             manifest.began()
         );
     }
-    for OmittedVolume { name, claim, reason } in &manifest.skipped {
-        eprintln!("note: the data of volume {name} ({claim}) is not included: {reason}");
-    }
+    print_skipped(manifest);
     for OmittedVolume { name, claim, reason } in &manifest.missing {
         if manifest.is_saved_alone(name) {
             eprintln!("error: volume {name} ({claim}) was saved, but {reason}");
@@ -199,6 +206,12 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
         eprintln!("note: run the command again with --retry to save only the missing volumes");
     }
     Ok(())
+}
+
+fn print_skipped(manifest: &BackupManifest) {
+    for OmittedVolume { name, claim, reason } in &manifest.skipped {
+        eprintln!("note: the data of volume {name} ({claim}) is not included: {reason}");
+    }
 }
 
 fn to_json(manifest: &BackupManifest) -> Value {

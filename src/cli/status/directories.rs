@@ -15,7 +15,10 @@ const MAX_VOLUME_LINES: usize = 5;
 pub fn print(report: &StatusReport) {
     let mut backups = report.backups.as_ref().map_or_default(backup_lines);
     backups.extend(automatic_line(&report.automatic_backups));
-    let volumes = report.volume_backups.as_ref().map_or_default(volume_lines);
+    let mut volumes = report.volume_backups.as_ref().map_or_default(volume_lines);
+    let unsaved = &report.unsaved_volumes;
+    volumes.extend(unsaved.iter().take(MAX_VOLUME_LINES).map(|volume| format!("{volume}: not saved by any backup")));
+    volumes.extend((unsaved.len() > MAX_VOLUME_LINES).then(|| "`shoal status -o json` names more".to_owned()));
     let images = report.pushed_images.as_ref().map_or_default(image_lines);
     let manifests = report.manifests.as_ref().map_or_default(manifest_lines);
     let certificates = report.certificates.as_ref().map_or_default(CertificateStatus::lines);

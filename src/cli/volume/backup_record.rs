@@ -11,7 +11,7 @@ use shoal_actors::cluster::backups::volumes::blocking;
 use shoal_actors::cluster::volume_coverage::{index_key, index_volumes};
 use shoal_archive::BackupRepository;
 use shoal_kube::json::{at, set, text};
-use shoal_plan::storage::coverage::{BackupIndex, CONFIG_MAP, KEY};
+use shoal_plan::storage::coverage::{BackupIndex, CONFIG_MAP, IndexedVolumes, KEY};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 /// How often the update is repeated if another backup has changed the index.
@@ -19,7 +19,27 @@ const MAX_CONFLICTS: u32 = 10;
 
 /// Indexes the backups in `repository`. A failure is only a warning, because the backups themselves are intact.
 pub(crate) async fn update(session: &Session, repository: Arc<BackupRepository>, location: &str) {
-    if let Err(failure) = Box::pin(write(session, repository, location)).await {
+    let recorded = async {
+        let listing = blocking(move || repository.list()).await?;
+        let system = session.get("/api/v1/namespaces/kube-system", JSON).await?;
+        let volumes = index_volumes(&listing.backups, Some(text(&system, "/metadata/uid")));
+        write(session, location, &|_| volumes.clone()).await
+    };
+    warn_unless_recorded(Box::pin(recorded).await);
+}
+
+/// Stops counting the backups at `location`.
+pub(crate) async fn forget(session: &Session, location: &str) {
+    warn_unless_recorded(Box::pin(write(session, location, &|index| index.without_backups(&index_key(location)))).await);
+}
+
+/// Whether the cluster has saved volumes at `location`.
+pub(crate) async fn knows(session: &Session, location: &str) -> Result<bool, Failure> {
+    Ok(read(session).await?.repositories.contains_key(&index_key(location)))
+}
+
+fn warn_unless_recorded(result: Result<(), Failure>) {
+    if let Err(failure) = result {
         eprintln!("warning: failed to record the backups for `shoal status`: {}", failure.message());
     }
 }
@@ -28,10 +48,7 @@ pub(super) async fn read(session: &Session) -> Result<BackupIndex, Failure> {
     Ok(parse(&session.find(&format!("{CONFIG_MAPS}/{CONFIG_MAP}")).await?.unwrap_or_default()))
 }
 
-async fn write(session: &Session, repository: Arc<BackupRepository>, location: &str) -> Result<(), Failure> {
-    let listing = blocking(move || repository.list()).await?;
-    let system = session.get("/api/v1/namespaces/kube-system", JSON).await?;
-    let volumes = index_volumes(&listing.backups, Some(text(&system, "/metadata/uid")));
+async fn write(session: &Session, location: &str, volumes: &(dyn Fn(&BackupIndex) -> IndexedVolumes + Sync)) -> Result<(), Failure> {
     let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
     let mut conflicts = 0;
     loop {
@@ -40,7 +57,9 @@ async fn write(session: &Session, repository: Arc<BackupRepository>, location: &
             if stored.is_some() { (Method::PUT, path.as_str()) } else { (Method::POST, CONFIG_MAPS) };
         let mut object = stored
             .unwrap_or_else(|| json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": CONFIG_MAP } }));
-        let encoded = parse(&object).encode_with(&index_key(location), volumes.clone())?;
+        let index = parse(&object);
+        let volumes = volumes(&index);
+        let encoded = index.encode_with(&index_key(location), volumes)?;
         set(&mut object, "data", json!({ KEY: encoded }));
         match session.client.request::<Value>(client::request(method, target, JSON, Some((JSON, &object)))?).await {
             Ok(_) => return Ok(()),

@@ -98,6 +98,13 @@ pub struct BackupStatus {
     pub problem: Option<String>,
 }
 
+impl BackupRecord {
+    /// Whether the backup is in this directory or repository.
+    fn is_at(&self, location: &str) -> bool {
+        self.path.strip_prefix(location.trim_end_matches('/')).is_some_and(|rest| rest.starts_with(['/', '#']))
+    }
+}
+
 impl BackupHistory {
     /// Parses the value of [`KEY`]. A missing or damaged record is empty; the next scans rebuild it.
     pub fn parse(text: Option<&str>) -> Self {
@@ -146,9 +153,16 @@ impl BackupHistory {
         self.trim();
     }
 
-    /// The newest backup that is known, whether this release or an older one wrote it.
+    /// The newest backup that is known at the schedule's location. A success at an earlier one says nothing about it.
     pub fn newest(&self) -> Option<&BackupRecord> {
-        self.last_success.iter().chain(self.files.last()).max_by_key(|file| &file.time)
+        let is_current = |file: &&BackupRecord| self.schedule.as_ref().is_none_or(|own| file.is_at(&own.directory));
+        self.last_success.iter().chain(&self.files).filter(is_current).max_by_key(|file| &file.time)
+    }
+
+    /// The IDs of the recorded backups in the repository at `location`. They are the identity of that repository.
+    pub fn backup_ids<'a>(&'a self, location: &'a str) -> impl Iterator<Item = &'a str> {
+        let all = self.last_success.iter().chain(&self.files);
+        all.filter_map(move |file| file.path.strip_prefix(location)?.strip_prefix('#'))
     }
 
     /// The summary; `None` if there is no schedule and no file.
@@ -248,6 +262,8 @@ mod tests {
         assert_eq!(history.problem(start).unwrap(), "scheduled backups are failing on a: disk full");
         history.add_success(file("a", 7200), &BTreeSet::new());
         assert_eq!((history.problem(start + HOUR * 3), history.failures_total), (None, 1));
+        history.set_schedule("/b2", HOUR, start);
+        assert_eq!(history.status(start).unwrap().last_success, None, "the new location has had no success");
         history.set_schedule("", HOUR, start);
         assert_eq!(history.problem(start + HOUR * 100), None);
     }

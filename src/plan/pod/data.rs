@@ -66,6 +66,21 @@ pub fn volumes_of(pod: &Object) -> Vec<DataVolume> {
     spec.map_or_default(|spec| volumes(&pod.key.name, &pod.meta, spec))
 }
 
+/// Describes each volume with data that is not a claim, and its workload. No backup saves these.
+pub fn inline_volumes(pod: &Object) -> Vec<(String, String)> {
+    let describe = |data: DataVolume| {
+        let volume = match (data.source, data.volume.nfs, data.volume.csi) {
+            (DataSource::HostPath(path), ..) => format!("hostPath {path}"),
+            (DataSource::Inline, Some(nfs), _) => format!("nfs {}:{}", nfs.server, nfs.path),
+            (DataSource::Inline, _, Some(csi)) => format!("csi {}", csi.driver),
+            _ => return None,
+        };
+        let (kind, name) = workload(pod);
+        Some((volume, format!("{kind} {}/{name}", pod.key.namespace)))
+    };
+    volumes_of(pod).into_iter().filter_map(describe).collect()
+}
+
 /// A test of the pod's bytes, which is much cheaper than decoding them.
 pub fn may_have_data(pod: &Object) -> bool {
     ["olumeClaim", "\"hostPath\"", "\"nfs\"", "\"csi\""].iter().any(|field| pod.mentions(field))

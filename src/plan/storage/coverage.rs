@@ -105,6 +105,13 @@ impl BackupIndex {
         }
     }
 
+    /// Stops counting the backups in a repository that cannot be read. The index still remembers that it had some.
+    pub fn without_backups(&self, repository: &str) -> IndexedVolumes {
+        let mut volumes = self.repositories.get(repository).cloned().unwrap_or_default();
+        volumes.values_mut().for_each(|volume| volume.backups.clear());
+        volumes
+    }
+
     /// Evaluates `candidates`. `interval` is that of the scheduled backups to a repository, if they are on.
     pub fn coverage(
         &self,

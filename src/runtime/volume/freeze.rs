@@ -245,8 +245,17 @@ fn guard_command() -> Command {
 
 /// The error of a copy whose last pass did not end within the limit.
 pub fn timed_out() -> io::Error {
+    too_slow("and the pod was thawed")
+}
+
+/// The error of a copy whose last pass would not end within the limit.
+pub fn too_busy() -> io::Error {
+    too_slow("so the pod was not frozen")
+}
+
+fn too_slow(consequence: &str) -> io::Error {
     let message = format!(
-        "the last changes could not be copied within {} s, and the pod was thawed; try again when the pod writes less, \
+        "the last changes could not be copied within {} s, {consequence}; try again when the pod writes less, \
          stop the pod, or put the data directory on XFS or btrfs",
         FREEZE_LIMIT.as_secs()
     );

@@ -34,6 +34,7 @@ const VOLUME_COLUMNS: Column<UncoveredVolume>[] = [
   { header: "Volume", wrap: true, cell: ({ claim, volume }) => claim || volume },
   { header: "Last backup", cell: ({ lastBackup }) => (lastBackup ? <Age ago time={lastBackup} /> : "None recorded") },
 ];
+const UNSAVED_COLUMNS: Column<string>[] = [{ header: "Volume", wrap: true, cell: (volume) => volume }];
 
 const download: Task = async ({ onWarning }) => {
   const signal = AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS);
@@ -50,9 +51,12 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
   const record = useList<ConfigMap>(CONFIG_MAPS, { namespace, fieldSelector: `metadata.name=${name}` });
   const coverage = status.volumeBackups;
   const needsRepository = coverage ? !coverage.scheduled : !status.backups?.schedule;
+  const automatic = (status.automaticBackups ?? []).flatMap(({ files }) => files);
+  const allFiles = (recorded: string | undefined): BackupFile[] =>
+    [...parseBackupFiles(recorded), ...automatic].sort((one, other) => other.time.localeCompare(one.time));
   const empty = (
     <Empty icon={Archive} title="No backup files">
-      The files in <code>backup.directory</code> appear here, from all nodes. They hold no volume data.
+      Automatic backups and the files in <code>backup.directory</code> appear here. They hold no volume data.
     </Empty>
   );
   // The browser cannot encrypt the file, so a cluster with `backup.recipients` gets the command instead.
@@ -85,10 +89,15 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
         </div>
       </Card>
       {coverage && <Coverage coverage={coverage} />}
-      <Card flush title="Files (objects only)" subtitle={Boolean(status.backups?.files) && RESTORE_HINT}>
+      {status.unsavedVolumes && (
+        <Card flush title="Not saved by any backup" subtitle="Back these up with the storage system's own tools">
+          <Table label="Volumes that are not saved" columns={UNSAVED_COLUMNS} rows={status.unsavedVolumes} />
+        </Card>
+      )}
+      <Card flush title="Files (objects only)" subtitle={RESTORE_HINT}>
         <Async value={record}>
           {([found]) => (
-            <Table label="Backups" columns={COLUMNS} rows={parseBackupFiles(found?.data?.[key])} empty={empty} />
+            <Table label="Backups" columns={COLUMNS} rows={allFiles(found?.data?.[key])} empty={empty} />
           )}
         </Async>
       </Card>
@@ -151,7 +160,7 @@ function Schedule({ backups }: { backups: BackupStatus | null }): VNode {
           ["Contents", lastSuccess && describeContents(lastSuccess)],
           [
             "Last failure",
-            lastFailure && (
+            !problem && lastFailure && (
               <>
                 <Age ago time={lastFailure.time} /> on {lastFailure.node}: {lastFailure.message}
               </>

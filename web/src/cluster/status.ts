@@ -112,6 +112,10 @@ export interface ClusterStatus {
   backups: BackupStatus | null;
   /** Absent if the cluster has no local volumes. */
   volumeBackups?: BackupCoverage;
+  /** The automatic backups of each replica that responds, oldest first. */
+  automaticBackups?: { node: string; files: BackupFile[]; problem: string | null }[];
+  /** Describes the volumes with data that no backup saves. */
+  unsavedVolumes?: string[];
   /** The public keys that backups are encrypted for. */
   backupRecipients: string[];
   restoring: boolean;

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use tokio::time::Instant;
 
-use super::{record, volumes};
+use super::record;
+use super::volumes::{self, MISSING_REPOSITORY};
 use crate::cluster::cluster_config::ClusterConfig;
 use crate::cluster::replica_writes::ReplicaWriter;
 use crate::cluster::{volume_coverage, volume_jobs};
@@ -92,7 +93,10 @@ impl RepositorySchedule<'_> {
         }
         let repository = match self.open().await {
             Ok(repository) => Arc::new(repository),
-            Err(error) => return self.fail(OPEN_RETRY, &error.to_string()).await,
+            Err(error) => {
+                let forgotten = volume_coverage::forget(&self.config, &self.settings.repository).await;
+                return self.fail(OPEN_RETRY, &error.to_string()).await.and(forgotten);
+            }
         };
         let manifest = match self.back_up(&repository, now).await {
             Ok(manifest) => manifest,
@@ -139,7 +143,10 @@ impl RepositorySchedule<'_> {
             s3_ca: entries.remove("ca.crt"),
         };
         let location = RepositoryLocation::parse(&self.settings.repository)?;
-        volumes::blocking(move || BackupRepository::open(&location, &secrets, true)).await
+        let history = self.history();
+        let known: Vec<String> = history.backup_ids(&self.settings.repository).map(str::to_owned).collect();
+        let last_success = history.newest().and_then(|last| Timestamp::parse(&last.time));
+        volumes::blocking(move || open_known(&location, &secrets, &known, last_success)).await
     }
 
     async fn back_up(&self, repository: &Arc<BackupRepository>, now: Timestamp) -> Result<BackupManifest, Error> {
@@ -228,6 +235,26 @@ impl RepositorySchedule<'_> {
     }
 }
 
+/// Opens the repository that has the backups `known`. Only the first backup may create one: the directory of a disk that
+/// is not mounted is empty, or has another repository.
+fn open_known(
+    location: &RepositoryLocation,
+    secrets: &RepositorySecrets,
+    known: &[String],
+    last_success: Option<Timestamp>,
+) -> Result<BackupRepository, Error> {
+    let repository = match BackupRepository::open(location, secrets, known.is_empty()) {
+        Err(Error::Absent(_)) => return Err(Error::Invalid(MISSING_REPOSITORY.into())),
+        opened => opened?,
+    };
+    // With a later manual backup, the owner has chosen this repository.
+    let is_own = |backup: &BackupManifest| {
+        known.contains(&backup.id) || (!backup.scheduled && Timestamp::parse(&backup.time) > last_success)
+    };
+    let is_known = known.is_empty() || repository.list()?.backups.iter().any(is_own);
+    if is_known { Ok(repository) } else { Err(Error::Invalid(MISSING_REPOSITORY.into())) }
+}
+
 #[async_trait]
 impl VolumeHosts for ReplicaWriter {
     async fn connect(&self, node: &str) -> Result<Box<dyn JobStream>, String> {
@@ -245,5 +272,23 @@ impl VolumeHosts for ReplicaWriter {
             return Ok(None);
         };
         Ok(volumes::live_node(&serde_json::from_slice(&record.value).map_err(|error| error.to_string())?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn schedule_with_a_success_neither_creates_nor_adopts_another_repository() {
+        let directory = tempfile::tempdir().unwrap();
+        let location = RepositoryLocation::Directory(directory.path().into());
+        let secrets = RepositorySecrets { passphrase: "secret".into(), s3_credentials: None, s3_ca: None };
+        let refusal = || open_known(&location, &secrets, &["3f9a1c20".into()], Some(Timestamp(1))).err().unwrap();
+        assert_eq!(refusal().to_string(), MISSING_REPOSITORY);
+        assert!(!directory.path().join("cluster/config").exists());
+        open_known(&location, &secrets, &[], None).unwrap();
+        assert!(directory.path().join("cluster/config").exists());
+        assert_eq!(refusal().to_string(), MISSING_REPOSITORY);
     }
 }

@@ -11,13 +11,18 @@ use serde_json::Value;
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupRepository, Error, HostedVolume};
 use shoal_archive::{Expiry, OmittedVolume, VolumeHosts, expired};
 use shoal_kube::json::{is_true, list, text};
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, Timestamp, json_text};
+use shoal_model::{CollectTree as _, Revision, Timestamp, json_text};
 use shoal_plan::cluster::restore::{is_mark, mapping};
+use shoal_plan::pod::data;
 use shoal_procedure::image_catalog::{self, ImageCatalog};
 use shoal_store::backup::{self, BackupReader};
 use shoal_world::task::spawn_blocking;
 
+/// The error for a location that had backups, and now has no repository or another one.
+pub const MISSING_REPOSITORY: &str = "the repository with the earlier backups is not there; mount its disk, or start \
+    a new repository with `shoal backup --volumes LOCATION --new-repository`";
 /// The annotation that excludes the data of a PersistentVolumeClaim if it is `false`.
 const BACKUP_ANNOTATION: &str = "/metadata/annotations/shoal.dev~1backup";
 
@@ -35,6 +40,8 @@ pub struct VolumeInventory {
     /// The catalogs that cannot be decoded.
     unreadable: Vec<OmittedVolume>,
     other: Vec<OmittedVolume>,
+    /// The volumes with data that pods declare themselves, each with its workload.
+    inline: BTreeSet<(String, String)>,
     /// The claims of each pod that has several.
     claim_sets: BTreeSet<BTreeSet<String>>,
     /// The PersistentVolume and the name of each excluded claim.
@@ -62,6 +69,7 @@ impl VolumeInventory {
                 inventory.add_claim(format!("{}/{}", key.namespace, key.name), &parse());
             } else if key.is(id::PODS) {
                 inventory.add_pod(&key.namespace, &parse());
+                inventory.inline.extend(data::inline_volumes(&Object::read(key.clone(), Revision(0), object.value.clone())));
             } else if key.is(id::NODES) {
                 let node = parse();
                 let is_tainted =
@@ -177,7 +185,9 @@ pub async fn back_up(
         }
     }
     let cluster = inventory.namespaces.remove("kube-system").unwrap_or_default();
-    let VolumeInventory { other: skipped, unreadable: missing, .. } = inventory;
+    let VolumeInventory { other: mut skipped, unreadable: missing, inline, .. } = inventory;
+    let reason = "only local.shoal.dev volumes are saved";
+    skipped.extend(inline.into_iter().map(|(name, claim)| OmittedVolume { name, claim, reason: reason.into() }));
     let manifest =
         BackupManifest { time: time.rfc3339_micro(), cluster, scheduled, missing, skipped, ..Default::default() };
     let shared = repository.clone();

@@ -426,6 +426,9 @@ impl LocalVolumes {
         }
         let set = self.freeze_set(&records)?;
         let has_pods = !set.pods.is_empty();
+        if has_pods && passes.would_exceed(freeze::FREEZE_LIMIT) {
+            return Err(freeze::too_busy());
+        }
         if has_pods {
             passes.expect_frozen_writers();
         }

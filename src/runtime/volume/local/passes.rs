@@ -27,6 +27,8 @@ pub(super) struct CopyPasses<'a> {
     check_space: &'a dyn Fn(u64) -> io::Result<()>,
     spare_bytes: &'a dyn Fn() -> io::Result<u64>,
     is_cancelled: &'a dyn Fn() -> bool,
+    /// The duration of the last pass that followed another, without its sync. It predicts that of the next.
+    repeat_time: Duration,
 }
 
 struct OneCopy<'a> {
@@ -62,7 +64,8 @@ impl<'a> CopyPasses<'a> {
             let source = CopySource::open(path)?.omitting(Arc::clone(omitted));
             Ok(OneCopy { path, inode, source, target: CopyTarget::create(target)?, last_pass: PassReport::default() })
         };
-        Ok(Self { copies: pairs.iter().map(open).collect::<io::Result<_>>()?, check_space, spare_bytes, is_cancelled })
+        let copies = pairs.iter().map(open).collect::<io::Result<_>>()?;
+        Ok(Self { copies, check_space, spare_bytes, is_cancelled, repeat_time: Duration::ZERO })
     }
 
     /// Copies while the sources change, until the passes stop getting shorter. Calls `flush` before each.
@@ -73,7 +76,11 @@ impl<'a> CopyPasses<'a> {
         for _ in 0..MAX_PASSES_AHEAD {
             let began = uptime();
             flush()?;
+            let flushed = uptime();
             self.pass(&|| false)?;
+            if previous != Duration::MAX {
+                self.repeat_time = uptime().saturating_sub(flushed);
+            }
             if !self.copies.iter().any(|copy| copy.last_pass.has_changes) {
                 return Ok(Some(began));
             }
@@ -109,6 +116,11 @@ impl<'a> CopyPasses<'a> {
             copy.last_pass = report.map_err(|error| space_error.take().unwrap_or(error))?;
         }
         Ok(self.total_bytes())
+    }
+
+    /// Whether the passes ahead show that one more would not end within `limit`.
+    pub fn would_exceed(&self, limit: Duration) -> bool {
+        self.repeat_time > limit && self.copies.iter().any(|copy| copy.last_pass.has_recent_writes)
     }
 
     pub fn total_bytes(&self) -> u64 {
