@@ -6,8 +6,8 @@
 mod access;
 mod acme;
 mod addresses;
-mod autoscaling;
 mod automatic_backups;
+mod autoscaling;
 mod backups;
 mod certificates;
 #[cfg(test)]

@@ -79,7 +79,11 @@ fn verify_file(flags: &BackupFlags, path: &Path) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn keys_to_read(backup: &Path, passphrase_file: Option<&Path>, identity_file: Option<&Path>) -> Result<BackupKeys, Failure> {
+fn keys_to_read(
+    backup: &Path,
+    passphrase_file: Option<&Path>,
+    identity_file: Option<&Path>,
+) -> Result<BackupKeys, Failure> {
     match (passphrase_file, identity_file.or(automatic::key_of(backup).as_deref())) {
         (Some(file), _) => BackupKeys::of_passphrase(file).map_err(about(file)),
         (_, Some(file)) => BackupKeys::of_identities(file).map_err(about(file)),

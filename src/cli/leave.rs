@@ -188,7 +188,9 @@ fn moves_volumes(before: &DrainProgress, flags: &LeaveFlags) -> bool {
 /// Warns of the data that no drain moves.
 pub(crate) fn warn_of_host_paths(progress: &DrainProgress, node: &str) {
     for path in &progress.host_paths {
-        eprintln!("warning: the data in host path {path} stays on node {node}; on another node, the pod starts without it");
+        eprintln!(
+            "warning: the data in host path {path} stays on node {node}; on another node, the pod starts without it"
+        );
     }
 }
 

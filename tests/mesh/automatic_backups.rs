@@ -72,7 +72,9 @@ fn automatic_backups_take_back_a_restore_and_outlive_the_store() {
     restore(&a, &[&own]);
 
     a.terminate_node_process();
-    fs::remove_dir_all(a.data.join("store")).and_then(|()| fs::remove_file(a.data.join("member.json"))).expect("removed");
+    fs::remove_dir_all(a.data.join("store"))
+        .and_then(|()| fs::remove_file(a.data.join("member.json")))
+        .expect("removed");
     a.up(&[]);
     a.wait_usable();
     assert!(!has_secret(&a));
@@ -83,5 +85,7 @@ fn automatic_backups_take_back_a_restore_and_outlive_the_store() {
     assert!(has_secret(&a));
 
     a.shoal(&["config", "set", "backup.automatic=false"]);
-    wait_until("no backup is taken", PATIENCE, || same(restore(&a, &[&own]).contains("backup.automatic is false"), true));
+    wait_until("no backup is taken", PATIENCE, || {
+        same(restore(&a, &[&own]).contains("backup.automatic is false"), true)
+    });
 }

@@ -80,7 +80,8 @@ pub fn unsaved<'a>(store: &Store, pods: impl Iterator<Item = &'a Object>) -> Vec
     let volumes = volumes.iter().flat_map(|page| &page.records).filter_map(|record| record.object().value().ok());
     let is_foreign = |volume: &Value| mapping::node_of(volume).is_none() && text(volume, "/status/phase") == "Bound";
     let claims = volumes.filter(|volume| is_foreign(volume) && !is_excluded(store, volume));
-    let claims = claims.map(|volume| format!("volume {} (claim {})", text(&volume, "/metadata/name"), claim_of(&volume)));
+    let claims =
+        claims.map(|volume| format!("volume {} (claim {})", text(&volume, "/metadata/name"), claim_of(&volume)));
     let inline = pods.flat_map(data::inline_volumes).map(|(volume, workload)| format!("{volume} ({workload})"));
     claims.chain(inline).collect_tree::<BTreeSet<_>>().into_iter().take(MAX_UNSAVED).collect()
 }

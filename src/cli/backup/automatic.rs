@@ -24,7 +24,10 @@ pub(super) async fn save_before_restore(session: &Session, namespace: Option<&st
         Ok(replicas) => {
             if let Some(file) = replicas.iter().find_map(|replica| replica.files.first()) {
                 let scope = namespace.map_or_default(|name| format!(" --namespace {name}"));
-                return format!("to take this restore back, run on node {}: sudo shoal restore {}{scope}", file.node, file.path);
+                return format!(
+                    "to take this restore back, run on node {}: sudo shoal restore {}{scope}",
+                    file.node, file.path
+                );
             }
             let problem = replicas.into_iter().find_map(|replica| replica.problem);
             problem.unwrap_or_else(|| "backup.automatic is false, or no replica finished in time".to_owned())

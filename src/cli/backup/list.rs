@@ -17,7 +17,8 @@ use shoal_world::clock::{Clock as _, SystemClock};
 
 pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCode, Failure> {
     let mut history = read_history(session, CONFIG_MAP).await?.unwrap_or_default();
-    let automatic = Vec::<ReplicaBackups>::deserialize(at(&session.get("/shoal/v1/status", JSON).await?, "/automaticBackups"));
+    let automatic =
+        Vec::<ReplicaBackups>::deserialize(at(&session.get("/shoal/v1/status", JSON).await?, "/automaticBackups"));
     let automatic = automatic.unwrap_or_default();
     let status = history.status(SystemClock.now()).unwrap_or_default();
     let repository = read_history(session, REPOSITORY_CONFIG_MAP).await?.unwrap_or_default();

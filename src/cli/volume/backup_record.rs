@@ -30,7 +30,9 @@ pub(crate) async fn update(session: &Session, repository: Arc<BackupRepository>,
 
 /// Stops counting the backups at `location`.
 pub(crate) async fn forget(session: &Session, location: &str) {
-    warn_unless_recorded(Box::pin(write(session, location, &|index| index.without_backups(&index_key(location)))).await);
+    warn_unless_recorded(
+        Box::pin(write(session, location, &|index| index.without_backups(&index_key(location)))).await,
+    );
 }
 
 /// Whether the cluster has saved volumes at `location`.
@@ -48,7 +50,11 @@ pub(super) async fn read(session: &Session) -> Result<BackupIndex, Failure> {
     Ok(parse(&session.find(&format!("{CONFIG_MAPS}/{CONFIG_MAP}")).await?.unwrap_or_default()))
 }
 
-async fn write(session: &Session, location: &str, volumes: &(dyn Fn(&BackupIndex) -> IndexedVolumes + Sync)) -> Result<(), Failure> {
+async fn write(
+    session: &Session,
+    location: &str,
+    volumes: &(dyn Fn(&BackupIndex) -> IndexedVolumes + Sync),
+) -> Result<(), Failure> {
     let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
     let mut conflicts = 0;
     loop {

@@ -71,7 +71,9 @@ impl DiskHistory {
         };
         let excess = |share: &DiskShare| share.used_bytes.saturating_sub(share.requested_bytes);
         let ranked = self.shares.iter().map(|(user, share)| ((growth(user, share), excess(share)), user, share));
-        let Some(((grown, over), user, share)) = ranked.max_by_key(|(rank, ..)| *rank) else { return DiskVerdict::Wait };
+        let Some(((grown, over), user, share)) = ranked.max_by_key(|(rank, ..)| *rank) else {
+            return DiskVerdict::Wait;
+        };
         let fills_disk = grown > 0
             && u128::from(grown) * FILL_HORIZON.as_millis()
                 >= u128::from(disk.free_bytes) * elapsed.unwrap_or_default().as_millis();
@@ -125,7 +127,8 @@ mod tests {
             let disk = DiskSpace { bytes: 20_000 * MIB, free_bytes: free * MIB, ..DiskSpace::default() };
             let mut history = DiskHistory::default();
             let verdicts = [0, 1].map(|round| {
-                let share = |used: u64, requested: u64| DiskShare { used_bytes: used * MIB, requested_bytes: requested * MIB };
+                let share =
+                    |used: u64, requested: u64| DiskShare { used_bytes: used * MIB, requested_bytes: requested * MIB };
                 let shares = [
                     (DiskUser::Claim("shop/logs".into()), share(claim[round], 100)),
                     (DiskUser::Pod("db".into()), share(pod[round], 0)),

@@ -111,7 +111,8 @@ pub fn succeeds(new: &Object, old: &Object, get: Get<'_>) -> bool {
         Ok(Some(source)) => is_on_node(&source) || !source.access_modes.iter().any(|mode| mode == "ReadWriteMany"),
         Ok(None) | Err(_) => true,
     };
-    let written = |pod| volumes_of(pod).into_iter().filter(|data| data.is_writable && data.source != DataSource::Inline);
+    let written =
+        |pod| volumes_of(pod).into_iter().filter(|data| data.is_writable && data.source != DataSource::Inline);
     let old: Vec<DataSource> = written(old).map(|data| data.source).collect();
     written(new).any(|data| old.contains(&data.source) && is_for_one_node(&data))
 }
@@ -216,7 +217,8 @@ mod tests {
             (("a", "StatefulSet/db", claim("c-0"), false), ("b", "StatefulSet/db", claim("c-1"), false), false),
         ] {
             let case = format!("{old:?} {new:?}");
-            let [old, new] = [old, new].map(|(name, owner, volume, is_read_only)| pod(name, owner, volume, is_read_only));
+            let [old, new] =
+                [old, new].map(|(name, owner, volume, is_read_only)| pod(name, owner, volume, is_read_only));
             assert_eq!(succeeds(&new, &old, &|_| None), is_successor, "{case}");
         }
     }

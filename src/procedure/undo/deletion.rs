@@ -59,7 +59,7 @@ impl DeletedGroup {
             (entry, if is_deleted_again { MemberRelation::DeletedAgain } else { MemberRelation::Cascade })
         });
         // A claim that had returned and was deleted again by this command counts with that later deletion.
-        let claims: Vec<_> = deletions.iter().copied().filter(|entry| is_claim_of(root, entry)).collect();
+        let claims: Vec<_> = deletions.iter().copied().filter(|entry| is_claim_of(root, entry, &deletions)).collect();
         let is_outdated = |entry: &HistoryEntry| {
             entry.revision < root.revision
                 && claims.iter().any(|later| later.header.uid == entry.header.uid && later.revision > entry.revision)
@@ -210,11 +210,22 @@ fn cascade<'a>(root: &HistoryEntry, deletions: &[&'a HistoryEntry]) -> Vec<&'a H
     found
 }
 
-fn is_claim_of(set: &HistoryEntry, claim: &HistoryEntry) -> bool {
+fn is_claim_of(set: &HistoryEntry, claim: &HistoryEntry, deletions: &[&HistoryEntry]) -> bool {
     let has_prefix =
         |prefix: &String| claim.key.name.strip_prefix(prefix).is_some_and(|rest| rest.parse::<u32>().is_ok());
     claim.is(CLAIMS)
         && claim.header.namespace_uid == set.header.namespace_uid
-        && set.time.since(claim.time) <= SAME_COMMAND
         && set.facts().claim_prefixes.iter().any(has_prefix)
+        && removal_time(claim, deletions).is_none_or(|time| set.time.since(time) <= SAME_COMMAND)
+}
+
+/// A claim stays until its last pod is gone, however early its deletion was requested. Its volume then follows at once.
+/// `None` while the volume exists. `deletions` is sorted by revision.
+fn removal_time(claim: &HistoryEntry, deletions: &[&HistoryEntry]) -> Option<Timestamp> {
+    if claim.facts().volume_name.is_empty() {
+        return Some(claim.time);
+    }
+    let later = deletions.get(deletions.partition_point(|entry| entry.revision <= claim.revision)..)?;
+    let volume = later.iter().find(|entry| entry.is(VOLUMES) && entry.facts().claim_uid == claim.header.uid);
+    volume.map(|volume| volume.time)
 }

@@ -317,6 +317,23 @@ fn undo_starts_no_stateful_set_without_its_data_unless_allowed() {
 }
 
 #[test]
+fn undo_of_a_stateful_set_includes_the_claim_that_its_pod_had_kept() {
+    let set = json!({ "metadata": { "name": "db" }, "spec": { "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] } });
+    let at = |seconds, entry| HistoryEntry { time: Timestamp(0) + Duration::from_secs(seconds), ..entry };
+    let root = at(100, deleted(3, STATEFUL_SETS, "db", DeletionCause::Request, &set));
+    for (removal, members) in [(None, 2), (Some((4, 101)), 2), (Some((2, 1)), 1)] {
+        let mut deletions = vec![root.clone(), claim(1, DeletionCause::Request)];
+        deletions.extend(removal.map(|(revision, seconds)| {
+            at(
+                seconds,
+                deleted(revision, VOLUMES, "pv", DeletionCause::Owner, &volume("data-db-0", "Delete", "deleted")),
+            )
+        }));
+        assert_eq!(DeletedGroup::collect(&root, &deletions).members().len(), members, "{removal:?}");
+    }
+}
+
+#[test]
 fn undo_writes_nothing_if_the_root_name_is_taken() {
     let deletions = [
         deleted(1, NAMESPACES, "shop", DeletionCause::Request, &json!({})),

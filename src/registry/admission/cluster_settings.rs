@@ -47,7 +47,9 @@ impl Admission for ProtectSettings {
 /// Older nodes do not know these settings. A new cluster has level 0 until its first node has started.
 fn check_level(request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
     let needed = level::CLOSED_DEFAULTS;
-    for key in [ROUTED_FROM, automatic_backups::SETTING].into_iter().filter(|_| (1..needed).contains(&request.store.level())) {
+    for key in
+        [ROUTED_FROM, automatic_backups::SETTING].into_iter().filter(|_| (1..needed).contains(&request.store.level()))
+    {
         let value = |config_map: &Value| config_map.get("data")?.get(key).cloned();
         if value(object).is_some() && value(object) != request.old.and_then(value) {
             let reason = format!("{key} needs feature level {needed}; upgrade all nodes and finalize the upgrade");

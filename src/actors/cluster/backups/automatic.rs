@@ -90,7 +90,12 @@ pub async fn take(mesh: &Mesh, store: &Store, occasion: BackupOccasion) -> Vec<R
     call_replicas(mesh, store, AutomaticBackupRequest::Take(occasion), TAKE_TIMEOUT).await
 }
 
-async fn call_replicas(mesh: &Mesh, store: &Store, request: AutomaticBackupRequest, limit: Duration) -> Vec<ReplicaBackups> {
+async fn call_replicas(
+    mesh: &Mesh,
+    store: &Store,
+    request: AutomaticBackupRequest,
+    limit: Duration,
+) -> Vec<ReplicaBackups> {
     let view = mesh.view().borrow().clone();
     let nodes = store.members().into_iter().map(|replica| NodeId(replica.node.as_str().into()));
     let calls = nodes.filter(|node| node == mesh.me() || view.reaches(node)).map(|node| async move {
@@ -272,7 +277,8 @@ impl Handler<Self> for AutomaticBackups {
                 files.map(|files| ReplicaBackups { files, ..ReplicaBackups::default() })
             }
         };
-        let failed = |error: io::Error| ReplicaBackups { problem: Some(error.to_string()), ..ReplicaBackups::default() };
+        let failed =
+            |error: io::Error| ReplicaBackups { problem: Some(error.to_string()), ..ReplicaBackups::default() };
         Ok(ReplicaBackups { node: self.writer.node(), ..result.unwrap_or_else(failed) })
     }
 }

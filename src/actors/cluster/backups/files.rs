@@ -77,7 +77,9 @@ pub(super) async fn write(
         let mut chunks = std::pin::pin!(chunks(store.clone(), head));
         while let Some(chunk) = chunks.next().await {
             let (chunk, draft) = (chunk?, draft.clone());
-            let write = move || check_space(&draft, chunk.len(), min_free_percent).and_then(|()| file.write(&chunk)).map(|()| file);
+            let write = move || {
+                check_space(&draft, chunk.len(), min_free_percent).and_then(|()| file.write(&chunk)).map(|()| file)
+            };
             file = spawn_blocking(write).await??;
         }
         spawn_blocking(move || file.finish()).await??;

@@ -69,7 +69,11 @@ impl VolumeInventory {
                 inventory.add_claim(format!("{}/{}", key.namespace, key.name), &parse());
             } else if key.is(id::PODS) {
                 inventory.add_pod(&key.namespace, &parse());
-                inventory.inline.extend(data::inline_volumes(&Object::read(key.clone(), Revision(0), object.value.clone())));
+                inventory.inline.extend(data::inline_volumes(&Object::read(
+                    key.clone(),
+                    Revision(0),
+                    object.value.clone(),
+                )));
             } else if key.is(id::NODES) {
                 let node = parse();
                 let is_tainted =

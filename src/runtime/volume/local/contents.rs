@@ -185,7 +185,8 @@ impl LocalVolumes {
 
     /// Whether the disk is so full that the node evicts pods.
     pub(super) fn is_below_threshold(&self) -> bool {
-        space::measure(&self.root).is_ok_and(|disk| disk.lacks(self.settings.eviction_percent).is_some() || disk.free_bytes == 0)
+        space::measure(&self.root)
+            .is_ok_and(|disk| disk.lacks(self.settings.eviction_percent).is_some() || disk.free_bytes == 0)
     }
 
     fn release_trash(&self, bytes: u64, includes_replaced: bool, only: Option<AgeFilter<'_>>) -> io::Result<bool> {
