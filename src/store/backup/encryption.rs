@@ -133,7 +133,6 @@ pub fn generate_identity() -> String {
 }
 
 /// The public key of a private key; `None` if `identity` is none.
-#[expect(deprecated, reason = "X25519 keys are what `age-keygen` writes")]
 pub fn recipient_of(identity: &str) -> Option<String> {
     Some(identity.parse::<x25519::Identity>().ok()?.to_public().to_string())
 }
