@@ -96,7 +96,7 @@ pub fn delegates(snapshot: &Snapshot, namespace: &str, binding: &RoleBinding) ->
     if role.kind == "ClusterRole" && USER_ROLES.contains(&role.name.as_str()) {
         return !subjects.is_empty();
     }
-    if subjects.iter().all(is_service_account) {
+    if subjects.iter().all(is_program) {
         return false;
     }
     let Some(found) = snapshot.get(&super::role_key(namespace, &role.kind, &role.name)) else { return false };
@@ -178,10 +178,11 @@ fn rank(workload: &Object) -> u8 {
     }
 }
 
-/// Some charts name their ServiceAccount as a user, or bind the group of one namespace's ServiceAccounts.
-fn is_service_account(subject: &Subject) -> bool {
+/// Some charts name their ServiceAccount as a user, or bind the group of one namespace's ServiceAccounts. Shoal's
+/// controllers are users too, and one of them creates pods in `kube-system`.
+fn is_program(subject: &Subject) -> bool {
     match subject.kind.as_str() {
-        "User" => subject.name.starts_with(super::ACCOUNT_PREFIX),
+        "User" => subject.name.starts_with(super::ACCOUNT_PREFIX) || subject.name.starts_with("system:controller:"),
         "Group" => subject.name.starts_with("system:serviceaccounts:"),
         kind => kind == "ServiceAccount",
     }

@@ -109,6 +109,9 @@ fn pod_security_holds_a_delegated_namespace_and_keeps_its_workloads() {
     assert_refused(send(&node, "create --as=jane", &operated("/srv")), ENFORCE);
     send(&node, &format!("create {OPERATOR}"), &operated("/srv")).unwrap();
 
+    assert_eq!(kubectl(&node, "get namespaces -l=shoal.dev/delegated -o=name").trim(), "namespace/default");
+    send(&node, "create -n=kube-system --dry-run=server", &pod("driver", &host_spec("/"))).unwrap();
+
     let copy = "debug database --copy-to=copy --image=i --profile=sysadmin";
     assert_refused(try_kubectl(&node, &format!("{copy} --as=jane")), ENFORCE);
     kubectl(&node, copy);
