@@ -41,12 +41,13 @@ impl NamespaceReach<'_> {
         // Any Service can list a pod's address in `externalIPs`, which must not replace the check of that pod.
         (is_translated && !self.access.is_pod_address(to.ip()) || self.permits_endpoint(to))
             && by_address.iter().all(|service| {
-                self.passes_source_ranges(service, to.ip())
+                self.passes_source_ranges(service, Some(to.ip()))
                     && self.permits_service(service, |port| port.port == to.port())
             })
-            && by_node_port
-                .iter()
-                .all(|service| self.permits_service(service, |port| port.node_port == Some(to.port())))
+            && by_node_port.iter().all(|service| {
+                self.passes_source_ranges(service, None)
+                    && self.permits_service(service, |port| port.node_port == Some(to.port()))
+            })
     }
 
     fn permits_service(&self, service: &ObjectKey, is_dialled: impl Fn(&PortFacts) -> bool) -> bool {
@@ -83,8 +84,9 @@ impl NamespaceReach<'_> {
     }
 
     /// The proxy connects from its node, which `loadBalancerSourceRanges` may admit although it admits no pod.
-    fn passes_source_ranges(&self, service: &ObjectKey, address: IpAddr) -> bool {
-        let facts = self.services.get(service).filter(|facts| facts.balancer.contains(&address));
+    /// `address` is `None` for a node port.
+    fn passes_source_ranges(&self, service: &ObjectKey, address: Option<IpAddr>) -> bool {
+        let facts = self.services.get(service).filter(|facts| address.is_none_or(|one| facts.balancer.contains(&one)));
         let ranges = facts.map_or(&[][..], |facts| facts.sources.as_slice());
         ranges.is_empty()
             || self.is_shared(service)

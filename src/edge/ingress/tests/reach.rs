@@ -132,6 +132,7 @@ fn reach_obeys_the_source_ranges_of_a_load_balancer() {
         let mut snapshot = cluster();
         put_service(&mut snapshot, &json!({}), &[range]);
         assert_eq!(permits(&snapshot, "blog", "192.0.2.50:80"), expected);
+        assert_eq!(permits(&snapshot, "blog", "192.0.2.1:30080"), expected, "its node port");
     }
 }
 
