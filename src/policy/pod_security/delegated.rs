@@ -29,9 +29,8 @@ impl PodSecurityConfig {
         if violations.is_empty() || self.is_exempt_runtime_class(pod) {
             return PodViolations::default();
         }
-        let is_loopback = |port: &Value| text(port, "/hostIP").parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         let mut pod = pod.clone();
-        for_each_container(&mut pod, |container| retain(container, "/ports", |port| !is_loopback(port)));
+        for_each_container(&mut pod, |container| retain(container, "/ports", |port| !is_unprivileged_loopback(port)));
         check_pod(DELEGATED_STANDARD, &pod)
     }
 
@@ -79,6 +78,12 @@ pub fn pod_fingerprint(pod: &Value, includes_node: bool) -> String {
         Some(random_name) => fingerprint.replace(random_name, TOKEN_VOLUME_PREFIX),
         None => fingerprint,
     }
+}
+
+/// The host trusts its other low ports, such as that of its resolver, because only root can listen on them.
+fn is_unprivileged_loopback(port: &Value) -> bool {
+    text(port, "/hostIP").parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        && matches!(at(port, "/hostPort").as_i64(), Some(80 | 443 | 1024..))
 }
 
 fn for_each_container(pod: &mut Value, mut change: impl FnMut(&mut Value)) {

@@ -54,9 +54,8 @@ impl Admission for DelegatedNamespaces {
             (Operation::Create | Operation::Update, None) => {
                 WORKLOADS.contains(&resource) || resource == id::CONTROLLER_REVISIONS
             }
-            (Operation::Update, Some("ephemeralcontainers")) | (Operation::Connect, Some("exec" | "attach")) => {
-                resource == id::PODS
-            }
+            (Operation::Update, Some("ephemeralcontainers"))
+            | (Operation::Connect, Some("exec" | "attach" | "portforward")) => resource == id::PODS,
             _ => false,
         }
     }
@@ -143,8 +142,12 @@ impl DelegatedNamespaces {
         let Some(pod) = read_stored(request, &ObjectKey::new(id::PODS, request.namespace, request.name)) else {
             return Err(Status::not_found("", id::PODS.plural, request.name));
         };
-        let violations = config.check_session(pod, text(options, "/container"));
         let subresource = request.subresource.unwrap_or_default();
+        // A forwarded port reaches only the pod's loopback address, which is the node's with `hostNetwork`.
+        if subresource == "portforward" && !is_true(&pod, "/spec/hostNetwork") {
+            return Ok(());
+        }
+        let violations = config.check_session(pod, text(options, "/container"));
         if violations.is_empty() || self.0.allows(request.identity, "create", "pods", subresource).await {
             return Ok(());
         }

@@ -86,8 +86,9 @@ fn pod_security_holds_a_delegated_namespace_and_keeps_its_workloads() {
         assert_refused(send(&node, line, &pod("new", &host_spec("/"))), ENFORCE);
         assert_refused(send(&node, line, &deployment("copy", &host_spec("/var/log"))), ENFORCE);
     }
-    for (address, is_allowed) in [("127.0.0.1", true), ("0.0.0.0", false)] {
-        let ports = json!([{ "containerPort": 80, "hostPort": 8080, "hostIP": address }]);
+    for (address, port, is_allowed) in [("127.0.0.1", 8080, true), ("127.0.0.53", 53, false), ("0.0.0.0", 8080, false)]
+    {
+        let ports = json!([{ "containerPort": 80, "hostPort": port, "hostIP": address }]);
         let spec = json!({ "containers": [{ "name": "main", "image": "i", "ports": ports }] });
         assert_eq!(send(&node, "create --as=jane --dry-run=server", &deployment("web", &spec)).is_ok(), is_allowed);
     }

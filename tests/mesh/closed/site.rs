@@ -66,6 +66,7 @@ fn site_with_default_settings_leaks_nothing() {
     site.keeps_clients_apart();
     site.keeps_its_addresses_private();
     site.holds_a_user_to_the_namespace();
+    site.keeps_a_user_from_the_loopback_services_of_a_node();
     site.keeps_pods_from_link_local_addresses();
 
     let backup = segment.dir().join("backup");
@@ -146,6 +147,38 @@ impl Site<'_> {
             as_jane(&format!("create ingress {name} --rule={name}.blog.test/*={name}:8080")).unwrap();
             self.expect(&["-H", &format!("Host: {name}.blog.test"), &format!("http://{}/", self.node.ip)], status);
         }
+    }
+
+    fn keeps_a_user_from_the_loopback_services_of_a_node(&self) {
+        let run = |name: &str, spec: &str| {
+            let spec = format!(r#"{{"spec":{{"nodeName":"{}",{spec}}}}}"#, self.node.name);
+            let run =
+                format!("-n tools run {name} --image=shoal.local/toolbox --override-type=strategic --overrides={spec}");
+            wait_until("a pod", PATIENCE, || self.kubectl(&format!("{run} -- sleep forever")));
+        };
+        self.kubectl("create namespace tools").unwrap();
+        run("exporter", r#""hostNetwork":true"#);
+        self.kubectl("-n tools wait --for=condition=Ready pod/exporter").unwrap();
+        self.kubectl("create rolebinding jane -n tools --clusterrole=edit --user=jane").unwrap();
+        wait_until("the label", PATIENCE, || {
+            same(
+                self.kubectl(r"get namespace tools -o=jsonpath={.metadata.labels.shoal\.dev/delegated}")?,
+                "true".into(),
+            )
+        });
+        let refusal = self.kubectl("-n tools --as=jane port-forward pod/exporter :9911").unwrap_err();
+        assert!(refusal.contains("portforward needs a cluster-wide permission"), "{refusal}");
+
+        let listener = self.node.inside(|| TcpListener::bind("127.0.0.1:9911")).unwrap();
+        run(
+            "local",
+            r#""containers":[{"name":"local","ports":[{"containerPort":80,"hostPort":9911,"hostIP":"127.0.0.1"}]}]"#,
+        );
+        wait_until("the pod does not start", PATIENCE, || {
+            same(self.kubectl("-n tools get events")?.contains("listens on host port 127.0.0.1:9911"), true)
+        });
+        drop(listener);
+        self.kubectl("-n tools wait --for=condition=Ready pod/local").unwrap();
     }
 
     fn keeps_pods_from_link_local_addresses(&self) {
