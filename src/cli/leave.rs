@@ -160,7 +160,7 @@ fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result
     }
     if before.is_away && !before.single_writers.is_empty() {
         refusals.push(format!(
-            "its node process does not respond, but its machine may still run these pods, which must not run twice; \
+            "its node process does not respond, but its machine may still run these pods, which would then run twice; \
              start the node, or run `shoal down` on that machine: {}",
             abbreviate(&before.single_writers)
         ));

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::failure_policy::{Lookup, PodTraits};
 use crate::cluster::fencing;
-use crate::pod::data::{self, DataSource};
+use crate::pod::data_volumes::{self, DataSource};
 use crate::{owner, readiness, select};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -163,7 +163,8 @@ pub fn check(object: &Object, lookup: Lookup<'_>) -> Result<(), ReplacementObsta
     if let Some(spec) = &pod.spec {
         check_resources(&object.key.namespace, spec, lookup)?;
     }
-    if let Some(inline) = data::volumes_of(object).into_iter().find(|data| !matches!(data.source, DataSource::Claim(_)))
+    if let Some(inline) =
+        data_volumes::volumes_of(object).into_iter().find(|data| !matches!(data.source, DataSource::Claim(_)))
     {
         return Err(ReplacementObstacle::Data(inline.volume.name));
     }

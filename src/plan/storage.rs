@@ -19,11 +19,12 @@ pub mod volume_snapshot;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, Volume, VolumeNodeAffinity,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeNodeAffinity,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
+pub use crate::pod::data_volumes::claim_name;
 use crate::select;
 use crate::{Command, Snapshot, node_match, write::patch};
 use shoal_kube::object::{DecodeError, Object};
@@ -66,12 +67,6 @@ pub struct VolumeFacts {
     is_block: bool,
     modes: Vec<String>,
     affinity: Option<VolumeNodeAffinity>,
-}
-
-/// The claim behind a volume of the pod `pod`, where it has one.
-pub fn claim_name(pod: &str, volume: &Volume) -> Option<String> {
-    let named = volume.persistent_volume_claim.as_ref().map(|source| source.claim_name.clone());
-    named.or_else(|| volume.ephemeral.as_ref().map(|_| format!("{pod}-{}", volume.name)))
 }
 
 /// Every readable volume.

@@ -16,6 +16,7 @@ use shoal_kube::resource::id;
 use shoal_mesh::member::Life;
 use shoal_model::{NodeId, ObjectKey};
 use shoal_plan::Snapshot;
+use shoal_plan::cluster::automatic_backups::ReplicaBackups;
 use shoal_plan::cluster::restore::scope::RestoreScope;
 use shoal_plan::cluster::status::pods::{PodTally, TalliedPod};
 use shoal_plan::cluster::status::{
@@ -47,21 +48,22 @@ impl Members {
         let snapshot = self.cache.snapshot();
         let is_encrypted = self.settings.current().network.wireguard.is_enabled;
         let faults = tunnel_reports::faults(&self.mesh, &snapshot, is_encrypted);
-        let (mut report, faults) = tokio::join!(self.health_report(scope), faults);
+        let automatic = backups::automatic::list(&self.mesh, &self.quorum.store);
+        let (mut report, faults, automatic_backups) = tokio::join!(self.health_report(scope), faults, automatic);
         report.verdict.degrade(&faults);
+        report.verdict.degrade(&automatic_backups.iter().filter_map(ReplicaBackups::failure).collect::<Vec<_>>());
         let network = encryption_warning(snapshot.nodes(), is_encrypted).into_iter().chain(faults).collect();
         let tunnels = if scope == PodScope::ThisNode { tunnel_reports::own(&self.mesh).await } else { None };
-        StatusReport { network, tunnels, ..report }
+        StatusReport { network, tunnels, automatic_backups, ..report }
     }
 
-    /// The report without the state of encryption.
+    /// The report without the state of encryption and the automatic backups.
     async fn health_report(&self, scope: PodScope) -> StatusReport {
         let store = &self.quorum.store;
         let barrier = async { matches!(timeout(LOST_AFTER, store.barrier()).await, Ok(Ok(_))) };
         let admission = admission_status::collect(&self.mesh, self.quorum.voters().collect());
-        let (automatic, only_links) = (backups::automatic::list(&self.mesh, store), only_links(&self.mesh, store));
-        let (is_current, survey, mut quorum, admission, only_links, automatic_backups) =
-            tokio::join!(barrier, store.survey(), self.quorum.report(), admission, only_links, automatic);
+        let (is_current, survey, mut quorum, admission, only_links) =
+            tokio::join!(barrier, store.survey(), self.quorum.report(), admission, only_links(&self.mesh, store));
         for replica in &mut quorum.replicas {
             let responded = |id| survey.others.iter().any(|one| one.replica.raft_id == id && one.end.is_some());
             replica.reachable = Some(replica.raft_id == store.raft_id() || responded(replica.raft_id));
@@ -86,7 +88,6 @@ impl Members {
             restoring: restore.is_some(),
             restoring_namespace: restore.as_ref().and_then(RestoreScope::namespace).map(str::to_owned),
             backups: backups::status(store, self.world.clock.now()),
-            automatic_backups,
             volume_backups: coverage.flatten().filter(|coverage| coverage.total > 0),
             unsaved_volumes: volume_coverage::unsaved(store, snapshot.list(id::PODS, None).map(AsRef::as_ref)),
             pushed_images: crate::pushed_images::copies::evaluate(store, &self.mesh),

@@ -23,7 +23,7 @@ use shoal_kube::status::Status;
 use shoal_model::{CollectTree as _, ObjectKey, Scope, SharedSort as _, Timestamp};
 use shoal_plan::cluster::backups::REPOSITORY_CONFIG_MAP;
 use shoal_plan::cluster::restore::mapping;
-use shoal_plan::pod::data;
+use shoal_plan::pod::data_users;
 use shoal_plan::select;
 use shoal_plan::storage::coverage::{BackupCandidate, BackupCoverage, BackupIndex, CONFIG_MAP, IndexedVolumes, KEY};
 use shoal_procedure::copies::DataIdentity;
@@ -82,7 +82,7 @@ pub fn unsaved<'a>(store: &Store, pods: impl Iterator<Item = &'a Object>) -> Vec
     let claims = volumes.filter(|volume| is_foreign(volume) && !is_excluded(store, volume));
     let claims =
         claims.map(|volume| format!("volume {} (claim {})", text(&volume, "/metadata/name"), claim_of(&volume)));
-    let inline = pods.flat_map(data::inline_volumes).map(|(volume, workload)| format!("{volume} ({workload})"));
+    let inline = pods.flat_map(data_users::inline_volumes).map(|(volume, workload)| format!("{volume} ({workload})"));
     claims.chain(inline).collect_tree::<BTreeSet<_>>().into_iter().take(MAX_UNSAVED).collect()
 }
 

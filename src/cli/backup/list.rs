@@ -51,7 +51,7 @@ pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCo
     for BackupRecord { node, path, .. } in automatic.iter().filter_map(|replica| replica.former.as_ref()) {
         eprintln!("note: the last backup of the former cluster of node {node} is {path}");
     }
-    let failed = automatic.iter().filter_map(|one| Some(format!("node {}: {}", one.node, one.problem.as_ref()?)));
+    let failed = automatic.iter().filter_map(ReplicaBackups::failure);
     for problem in status.problem.into_iter().chain(repository_status.and_then(|status| status.problem)).chain(failed) {
         eprintln!("warning: {problem}");
     }

@@ -17,7 +17,7 @@ use shoal_model::{ObjectKey, Timestamp};
 use shoal_plan::cluster::failure_policy::{FailurePolicy, PodTraits, default_toleration};
 use shoal_plan::cluster::fencing::{self, AT_MOST_ONE, FENCED};
 use shoal_plan::owner;
-use shoal_plan::pod::data;
+use shoal_plan::pod::data_volumes;
 use shoal_plan::{Controller, Follows, Plan, Snapshot, write};
 
 /// The field manager that adds [`AT_MOST_ONE`] to pods with an attached volume below the feature level.
@@ -149,7 +149,7 @@ fn has_automatic_annotation(pod: &Value) -> bool {
 }
 
 fn traits_of(pod: &Object) -> Result<PodTraits, DecodeError> {
-    let typed = data::may_have_data(pod).then(|| pod.view::<Pod>()).transpose()?;
+    let typed = data_volumes::may_have_data(pod).then(|| pod.view::<Pod>()).transpose()?;
     Ok(PodTraits::new(&pod.key.namespace, &pod.key.name, &pod.meta, typed.as_ref().and_then(|pod| pod.spec.as_ref())))
 }
 

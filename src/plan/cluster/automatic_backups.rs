@@ -56,6 +56,13 @@ pub struct ReplicaBackups {
     pub problem: Option<String>,
 }
 
+impl ReplicaBackups {
+    /// The problem, with the node's name.
+    pub fn failure(&self) -> Option<String> {
+        Some(format!("node {}: {}", self.node, self.problem.as_ref()?))
+    }
+}
+
 impl BackupOccasion {
     const ALL: [Self; 4] = [Self::Schedule, Self::Restore, Self::Upgrade, Self::Finalization];
 

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::fencing::{AT_MOST_ONE, UNREACHABLE};
 use crate::owner;
-use crate::pod::data::{self, DataSource};
+use crate::pod::data_volumes::{self, DataSource};
 use shoal_kube::object::{Metadata, Object};
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -53,7 +53,7 @@ pub struct PodTraits {
     pub controller: Option<OwnerReference>,
     /// The names of the pod's PersistentVolumeClaims.
     pub claims: Vec<String>,
-    /// Whether the pod has [data](data::volumes), in a claim or elsewhere.
+    /// Whether the pod has [data](data_volumes::volumes), in a claim or elsewhere.
     pub has_data: bool,
 }
 
@@ -103,7 +103,7 @@ impl FailurePolicy {
 impl PodTraits {
     /// Extracts the traits from a pod's metadata and spec. The spec of a pod that cannot have data may be `None`.
     pub fn new(namespace: &str, name: &str, metadata: &Metadata, spec: Option<&PodSpec>) -> Self {
-        let volumes = spec.map_or_default(|spec| data::volumes(name, metadata, spec));
+        let volumes = spec.map_or_default(|spec| data_volumes::volumes(name, metadata, spec));
         let claim = |source| if let DataSource::Claim(name) = source { Some(name) } else { None };
         let annotation = metadata.annotations.as_ref().and_then(|all| all.get(AT_MOST_ONE));
         let mut owners = metadata.owner_references.iter().flatten();

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde::{Deserialize, Serialize};
 
 use super::fencing;
-use crate::pod::data::{self, DataSource, DataVolume, Get};
+use crate::pod::data_users::Get;
+use crate::pod::data_volumes::{self, DataSource, DataVolume};
 use crate::pod::start_permission::is_released_with_node;
 use crate::storage::local;
 use crate::storage::moves::{EvacuationStep, LocalVolumeStatus};
@@ -214,7 +215,7 @@ pub fn host_paths(pod: &Object) -> Vec<String> {
         DataSource::HostPath(path) => Some(format!("{path} (pod {}/{})", pod.key.namespace, pod.key.name)),
         DataSource::Claim(_) | DataSource::Inline => None,
     };
-    data::volumes_of(pod).into_iter().filter_map(describe).collect()
+    data_volumes::volumes_of(pod).into_iter().filter_map(describe).collect()
 }
 
 /// Whether the pod's eviction deletes an `emptyDir` volume.

@@ -8,7 +8,8 @@ mod wait;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::claims;
-use super::data::{self, DataSource, DataVolume, Get};
+use super::data_users::{self, Get};
+use super::data_volumes::{self, DataSource, DataVolume};
 use super::static_pod::is_static_uid;
 use crate::cluster::fencing::{self, toleration};
 use crate::owner;
@@ -31,21 +32,20 @@ pub fn must_not_run_twice(pod: &Object, get: Get<'_>) -> bool {
     let selector = decoded.spec.as_ref().and_then(|spec| spec.node_selector.as_ref());
     let selects_node = selector.is_some_and(|selector| selector.contains_key("kubernetes.io/hostname"));
     let is_shared = |data: &DataVolume| match data.source {
-        DataSource::Claim(_) => {
-            !claims::source(pod, &data.volume, get).is_ok_and(|source| source.as_ref().is_some_and(data::is_on_node))
-        }
+        DataSource::Claim(_) => !claims::source(pod, &data.volume, get)
+            .is_ok_and(|source| source.as_ref().is_some_and(data_users::is_on_node)),
         // The path may be a network file system, which a replacement on another node has too.
-        DataSource::HostPath(_) => controller.is_some() && !selects_node && !data::is_pinned(pod, get),
+        DataSource::HostPath(_) => controller.is_some() && !selects_node && !data_users::is_pinned(pod, get),
         DataSource::Inline => true,
     };
     fencing::is_at_most_one(pod)
         || controller.is_some_and(|owner| !STATELESS_CONTROLLERS.contains(&owner.kind.as_str()))
-        || data::volumes_of(pod).iter().any(is_shared)
+        || data_volumes::volumes_of(pod).iter().any(is_shared)
 }
 
 /// Whether `pod` must not run twice, and can be replaced on another node once its own node is given up.
 pub fn is_released_with_node(pod: &Object, get: Get<'_>) -> bool {
-    must_not_run_twice(pod, get) && !data::is_pinned(pod, get)
+    must_not_run_twice(pod, get) && !data_users::is_pinned(pod, get)
 }
 
 /// What the start of `pod` waits for. `get` reads the local store, which `is_confirmed` after a read barrier. `pod`

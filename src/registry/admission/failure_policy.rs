@@ -20,7 +20,7 @@ use shoal_kube::status::Status;
 use shoal_model::ObjectKey;
 use shoal_plan::cluster::failure_policy::{FailurePolicy, Lookup, PodTraits};
 use shoal_plan::cluster::fencing::FENCED;
-use shoal_plan::pod::data;
+use shoal_plan::pod::data_volumes;
 use shoal_plan::write::set_at;
 use shoal_store::level;
 use shoal_view::{ObjectCache, Stored as _};
@@ -122,7 +122,7 @@ fn updated_record(old: &Value, new: &Value, is_controller: bool, is_enabled: boo
 fn traits_of(namespace: &str, pod: &Value) -> PodTraits {
     let metadata = Metadata::deserialize(at(pod, "/metadata")).unwrap_or_default();
     // Decoding the spec of every pod would be expensive.
-    let is_data = |volume: &Value| data::SOURCE_FIELDS.iter().any(|field| volume.get(field).is_some());
+    let is_data = |volume: &Value| data_volumes::SOURCE_FIELDS.iter().any(|field| volume.get(field).is_some());
     let spec = list(pod, "/spec/volumes").iter().any(is_data).then(|| PodSpec::from_value(at(pod, "/spec")).ok());
     PodTraits::new(namespace, text(pod, "/metadata/name"), &metadata, spec.flatten().as_ref())
 }

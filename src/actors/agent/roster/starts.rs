@@ -3,7 +3,8 @@
 use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
-use shoal_plan::pod::data::{self, Get};
+use shoal_plan::pod::data_users::{self, Get};
+use shoal_plan::pod::data_volumes;
 use shoal_plan::pod::start_permission::{self, StartWait, confirmation_wait, must_not_run_twice};
 use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_view::Stored as _;
@@ -65,7 +66,7 @@ impl Roster {
         }
         let get = |key: &ObjectKey| Some(self.parts.objects.get(key)?.object());
         // The orphan may be the replacement of this pod. A barrier of an earlier process says nothing about that.
-        if self.found_running_orphan && (!data::volumes_of(pod).is_empty() || must_not_run_twice(pod, &get)) {
+        if self.found_running_orphan && (!data_volumes::volumes_of(pod).is_empty() || must_not_run_twice(pod, &get)) {
             // It may also be the predecessor. Without its object, its workload is unknown.
             let waits = !self.running_orphans.is_empty() || self.has_predecessor(pod, &get);
             return confirmation_wait(pod, self.is_confirmed, &get).or(waits.then_some(StartWait::Predecessor));
@@ -78,6 +79,7 @@ impl Roster {
         let is_leaving = |entry: &&Entry| entry.gone || entry.object.is_terminating();
         let may_run = |entry: &&Entry| !entry.has_stopped && !entry.object.is_ended_pod();
         let mut leaving = self.pods.values().filter(is_leaving).filter(may_run).map(|entry| &entry.object);
-        data::may_have_data(pod) && leaving.any(|old| old.uid() != pod.uid() && data::succeeds(pod, old, get))
+        data_volumes::may_have_data(pod)
+            && leaving.any(|old| old.uid() != pod.uid() && data_users::succeeds(pod, old, get))
     }
 }

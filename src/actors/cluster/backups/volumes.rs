@@ -15,7 +15,7 @@ use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, Revision, Timestamp, json_text};
 use shoal_plan::cluster::restore::{is_mark, mapping};
-use shoal_plan::pod::data;
+use shoal_plan::pod::data_users;
 use shoal_procedure::image_catalog::{self, ImageCatalog};
 use shoal_store::backup::{self, BackupReader};
 use shoal_world::task::spawn_blocking;
@@ -69,7 +69,7 @@ impl VolumeInventory {
                 inventory.add_claim(format!("{}/{}", key.namespace, key.name), &parse());
             } else if key.is(id::PODS) {
                 inventory.add_pod(&key.namespace, &parse());
-                inventory.inline.extend(data::inline_volumes(&Object::read(
+                inventory.inline.extend(data_users::inline_volumes(&Object::read(
                     key.clone(),
                     Revision(0),
                     object.value.clone(),

@@ -147,7 +147,6 @@ fn cluster_problems(report: &StatusReport) -> Vec<String> {
             )
         }),
         report.backups.as_ref().and_then(|backups| backups.problem.clone()),
-        report.automatic_backups.iter().find_map(|one| Some(format!("node {}: {}", one.node, one.problem.as_ref()?))),
         failed_manifests(report),
         (!is_registered).then(|| format!("node {} has no Node object", quorum.me)),
         // A dead member's Node stays Ready until the leader declares it.
