@@ -15,6 +15,7 @@ pub mod server;
 pub mod sweep;
 #[cfg(test)]
 mod tests;
+pub mod verification;
 mod wire;
 
 pub use node::PushedImages;

@@ -127,7 +127,10 @@ async fn wait_for_image_copies(
         // Unlike `Inspect`, every release that drains has this step.
         let obstacle = match endpoint.drain(node, DrainStep::Check).await {
             Ok(Some(progress)) if !progress.pushed_images.is_empty() => {
-                format!("no other node has these pushed images yet: {}", abbreviate(&progress.pushed_images))
+                format!(
+                    "no other node has a verified copy of these pushed images yet: {}",
+                    abbreviate(&progress.pushed_images)
+                )
             }
             Ok(_) => return Ok(()),
             // The removal repeats the check of the quorum, and reports its failure at once.

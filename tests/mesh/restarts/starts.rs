@@ -43,6 +43,13 @@ fn a_booted_replica_or_worker_starts_a_stateful_pod_only_with_contact() {
     for node in &mut nodes {
         wait_until_ready(&a, &format!("statefulset-{}-0", node.name));
         node.terminate_node_process();
+        let twice = format!(
+            "would then run twice; start the node, or run `shoal down` on that machine: default/statefulset-{}-0",
+            node.name
+        );
+        wait_until("its removal is refused", PATIENCE, || {
+            same(a.try_shoal(&["leave", &node.name, "--dry-run"]).is_err_and(|why| why.contains(&twice)), true)
+        });
         // Without a node process this only removes the containers, as a power cut does.
         let settings = node.data.with_file_name("test.toml");
         node.local(&["down", "--config", text(&settings)]).expect("remove the containers");

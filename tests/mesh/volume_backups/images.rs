@@ -5,7 +5,8 @@ use std::fs;
 use serde_json::{Value, json};
 use shoal::runtime::images::Digest;
 
-use super::super::harness::{Machine, PATIENCE, same, wait_until};
+use super::super::harness::{Machine, PATIENCE, Segment, same, wait_until};
+use crate::cluster::node::SHOAL;
 use crate::runtime_contract::image;
 
 const REFERENCE: &str = "shoal.local/shop/web:1";
@@ -24,6 +25,24 @@ pub fn wait_for_holders(voter: &Machine, holders: &[&str]) {
         let listed: Value = serde_json::from_str(&list(voter)).expect("JSON");
         same(listed.pointer("/items/0/nodes"), Some(&json!(holders)))
     });
+}
+
+#[test]
+fn leave_repairs_the_damaged_copy_that_remains() {
+    let segment = Segment::new();
+    let a = Machine::found(&segment, "a", "hollow");
+    let _b = Machine::worker(&segment, "b", "hollow", &a);
+    push(&a, "web:1", "intact");
+    wait_for_holders(&a, &["a", "b"]);
+    let entries =
+        |directory| fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let owners = entries(a.data.join("pushed-images")).filter(|path| path.to_string_lossy().contains("/shop_"));
+    let blob = owners.flat_map(entries).next().expect("a blob");
+    let intact = fs::read(&blob).expect("the blob");
+    fs::write(&blob, vec![0; intact.len()]).expect("the damage");
+    let output = a.command(SHOAL).args(["leave", "b", "--server", &format!("https://{}", a.at())]).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    assert!(fs::read(&blob).expect("the blob") == intact);
 }
 
 /// The other holder, `b`, was just killed.

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use super::{AuthorityService, refused};
 use crate::pushed_images::copies::last_copies;
+use crate::pushed_images::verification::unverified_copies;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -58,7 +59,12 @@ impl AuthorityService {
                 if progress.is_live {
                     progress.obstacles = super::evacuation::obstacles(&self.store, &self.cache.snapshot(), node).await;
                 }
-                progress.pushed_images = self.last_image_copies(node)?;
+                // Only a node that still runs can replace a damaged copy.
+                progress.pushed_images = if progress.is_live && step == DrainStep::Check {
+                    Box::pin(unverified_copies(&self.mesh, &self.store, &node.0)).await?
+                } else {
+                    self.last_image_copies(node)?
+                };
                 progress.volume_snapshots = self.volume_snapshots(node)?;
                 let snapshot = self.cache.snapshot();
                 for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {
