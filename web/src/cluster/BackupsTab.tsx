@@ -96,9 +96,7 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
       )}
       <Card flush title="Files (objects only)" subtitle={RESTORE_HINT}>
         <Async value={record}>
-          {([found]) => (
-            <Table label="Backups" columns={COLUMNS} rows={allFiles(found?.data?.[key])} empty={empty} />
-          )}
+          {([found]) => <Table label="Backups" columns={COLUMNS} rows={allFiles(found?.data?.[key])} empty={empty} />}
         </Async>
       </Card>
     </>
