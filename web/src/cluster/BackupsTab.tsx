@@ -7,12 +7,11 @@ import { useList } from "../api/hooks";
 import { send } from "../api/request";
 import { Age, Async, Card, type Column, ConfirmButton, CopyButton, CopyText, Empty, Facts, formatBytes } from "../ui";
 import { formatDuration, formatTime, Notice, Table, type Task } from "../ui";
-import { BACKUP_RECORD, describeContents, parseBackupFiles } from "./backups";
-import type { BackupCoverage, BackupFile, BackupStatus, ClusterStatus, UncoveredVolume } from "./status";
+import { FILE_RECORD, parseBackupFiles, parseSavedVolumes, parseSchedule, type RecordPlace } from "./backups";
+import { REPOSITORY_RECORD, type SavedVolume, type ScheduleState, VOLUME_INDEX } from "./backups";
+import type { BackupCoverage, BackupFile, ClusterStatus, UncoveredVolume } from "./status";
 
-const SECRET_COMMAND =
-  "kubectl -n kube-system create secret generic shoal-backup-repository --from-file=passphrase=passphrase.txt";
-const SCHEDULE_COMMAND = "shoal config set backup.repository=/mnt/backups backup.every=6h backup.keep=28";
+const SCHEDULE_COMMAND = "shoal backup schedule /mnt/backups --passphrase-file passphrase.txt --every 6h --keep 28";
 const DOWNLOAD_TIMEOUT_MS = 10 * 60_000;
 /** The browser needs the object URL until it has begun to save the file. */
 const OBJECT_URL_LIFETIME_MS = 60_000;
@@ -20,6 +19,11 @@ const OBJECT_URL_LIFETIME_MS = 60_000;
 const RESTORE_HINT = (
   <>
     To restore one, run <code>shoal restore PATH</code> on its node
+  </>
+);
+const REPOSITORY_HINT = (
+  <>
+    A path is LOCATION#ID. To restore one, run <code>shoal restore LOCATION --backup ID</code>
   </>
 );
 const COLUMNS: Column<BackupFile>[] = [
@@ -34,6 +38,11 @@ const VOLUME_COLUMNS: Column<UncoveredVolume>[] = [
   { header: "Volume", wrap: true, cell: ({ claim, volume }) => claim || volume },
   { header: "Last backup", cell: ({ lastBackup }) => (lastBackup ? <Age ago time={lastBackup} /> : "None recorded") },
 ];
+const SAVED_COLUMNS: Column<SavedVolume>[] = [
+  { header: "Volume", wrap: true, cell: ({ name }) => name },
+  { header: "Location", wrap: true, cell: ({ location }) => <span class="mono">{location}</span> },
+  { header: "Last backup", cell: ({ time }) => <Age ago time={time} /> },
+];
 const UNSAVED_COLUMNS: Column<string>[] = [{ header: "Volume", wrap: true, cell: (volume) => volume }];
 
 const download: Task = async ({ onWarning }) => {
@@ -46,14 +55,26 @@ const download: Task = async ({ onWarning }) => {
   setTimeout(() => URL.revokeObjectURL(link.href), OBJECT_URL_LIFETIME_MS);
 };
 
+/** Also returns the text, which is undefined until it is loaded. */
+function useRecord({ name, key }: RecordPlace): [ReturnType<typeof useList<ConfigMap>>, string | undefined] {
+  const list = useList<ConfigMap>(CONFIG_MAPS, { namespace: "kube-system", fieldSelector: `metadata.name=${name}` });
+  return [list, list.data?.[0]?.data?.[key]];
+}
+
 export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
-  const { namespace, name, key } = BACKUP_RECORD;
-  const record = useList<ConfigMap>(CONFIG_MAPS, { namespace, fieldSelector: `metadata.name=${name}` });
+  const [fileList, fileRecord] = useRecord(FILE_RECORD);
+  const [repositoryList, repositoryRecord] = useRecord(REPOSITORY_RECORD);
+  const savedVolumes = parseSavedVolumes(useRecord(VOLUME_INDEX)[1]);
+  const inRepository = parseBackupFiles(repositoryRecord);
   const coverage = status.volumeBackups;
-  const needsRepository = coverage ? !coverage.scheduled : !status.backups?.schedule;
   const automatic = (status.automaticBackups ?? []).flatMap(({ files }) => files);
-  const allFiles = (recorded: string | undefined): BackupFile[] =>
-    [...parseBackupFiles(recorded), ...automatic].sort((one, other) => other.time.localeCompare(one.time));
+  const files = [...parseBackupFiles(fileRecord), ...automatic].sort((one, other) =>
+    other.time.localeCompare(one.time),
+  );
+  const schedule = (record: string | undefined, contents: string): VNode | undefined => {
+    const state = parseSchedule(record);
+    return state && <Schedule state={state} contents={contents} shownProblem={status.backups?.problem} />;
+  };
   const empty = (
     <Empty icon={Archive} title="No backup files">
       Automatic backups and the files in <code>backup.directory</code> appear here. They hold no volume data.
@@ -82,11 +103,21 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
   return (
     <>
       {status.restoring && <Notice health="progressing">A restore is in progress, so scheduled backups wait.</Notice>}
-      <Card title="Schedule" actions={action}>
-        <div class="stack">
-          <Schedule backups={status.backups} />
-          {needsRepository && <RepositorySetup />}
-        </div>
+      <Card title="Schedule for the repository">
+        <Async value={repositoryList}>
+          {() => schedule(repositoryRecord, "Objects and volume data") ?? <RepositorySetup />}
+        </Async>
+      </Card>
+      <Card title="Schedule for files" actions={action}>
+        <Async value={fileList}>
+          {() =>
+            schedule(fileRecord, "Objects only, no volume data") ?? (
+              <p>
+                Off, because <code>backup.directory</code> is not set.
+              </p>
+            )
+          }
+        </Async>
       </Card>
       {coverage && <Coverage coverage={coverage} />}
       {status.unsavedVolumes && (
@@ -94,10 +125,18 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
           <Table label="Volumes that are not saved" columns={UNSAVED_COLUMNS} rows={status.unsavedVolumes} />
         </Card>
       )}
+      {savedVolumes.length > 0 && (
+        <Card flush title="Saved volumes">
+          <Table label="Saved volumes" columns={SAVED_COLUMNS} rows={savedVolumes} />
+        </Card>
+      )}
+      {inRepository.length > 0 && (
+        <Card flush title="Repository (objects and volume data)" subtitle={REPOSITORY_HINT}>
+          <Table label="Repository" columns={COLUMNS.slice(0, -1)} rows={inRepository} />
+        </Card>
+      )}
       <Card flush title="Files (objects only)" subtitle={RESTORE_HINT}>
-        <Async value={record}>
-          {([found]) => <Table label="Backups" columns={COLUMNS} rows={allFiles(found?.data?.[key])} empty={empty} />}
-        </Async>
+        <Async value={fileList}>{() => <Table label="Backups" columns={COLUMNS} rows={files} empty={empty} />}</Async>
       </Card>
     </>
   );
@@ -105,14 +144,13 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
 
 function RepositorySetup(): VNode {
   return (
-    <>
+    <div class="stack">
       <p>
-        No schedule saves volume data. These commands schedule encrypted backups of objects and local volumes. Use a
-        network mount that all voters have, and keep the passphrase outside the cluster.
+        No schedule saves volume data to a repository. This command schedules encrypted backups of objects and volumes.
+        Use a bucket, or a network mount that all voters have, and keep the passphrase outside the cluster.
       </p>
-      <CopyText block text={SECRET_COMMAND} label="Copy the command for the passphrase" />
       <CopyText block text={SCHEDULE_COMMAND} label="Copy the command for the schedule" />
-    </>
+    </div>
   );
 }
 
@@ -143,29 +181,27 @@ function Coverage({ coverage }: { coverage: BackupCoverage }): VNode {
   );
 }
 
-function Schedule({ backups }: { backups: BackupStatus | null }): VNode {
-  if (!backups?.schedule) return <p>Scheduled backups are off.</p>;
-  const { schedule, lastSuccess, lastFailure, problem } = backups;
+/** `shownProblem` is already at the top of the page. */
+function Schedule(props: { state: ScheduleState; contents: string; shownProblem?: string | null }): VNode {
+  const { location, everySeconds, lastSuccess, lastFailure, isFailing } = props.state;
   return (
-    <div class="stack">
-      {problem && <Notice health="degraded">{problem}</Notice>}
-      <Facts
-        inline
-        items={[
-          ["Interval", formatDuration(schedule.everySeconds * 1000)],
-          ["Location", <span class="mono">{schedule.directory}</span>],
-          ["Last success", lastSuccess ? <Age ago time={lastSuccess.time} /> : "None"],
-          ["Contents", lastSuccess && describeContents(lastSuccess)],
-          [
-            "Last failure",
-            !problem && lastFailure && (
-              <>
-                <Age ago time={lastFailure.time} /> on {lastFailure.node}: {lastFailure.message}
-              </>
-            ),
-          ],
-        ]}
-      />
-    </div>
+    <Facts
+      inline
+      items={[
+        ["Interval", formatDuration(everySeconds * 1000)],
+        ["Location", <span class="mono">{location}</span>],
+        ["Contents", props.contents],
+        ["Last success", lastSuccess ? <Age ago time={lastSuccess.time} /> : "None"],
+        [
+          isFailing ? "Failing, last attempt" : "Last failure",
+          lastFailure && (
+            <>
+              <Age ago time={lastFailure.time} /> on {lastFailure.node}
+              {!props.shownProblem?.includes(lastFailure.message) && `: ${lastFailure.message}`}
+            </>
+          ),
+        ],
+      ]}
+    />
   );
 }

@@ -3,7 +3,7 @@ import { expect, test } from "@playwright/test";
 import type { Node, Pod } from "kubernetes-types/core/v1";
 import { ApiError } from "../../src/api/request";
 import { actorTree, visibleRows } from "../../src/cluster/actors";
-import { parseBackupFiles } from "../../src/cluster/backups";
+import { parseBackupFiles, parseSavedVolumes, parseSchedule } from "../../src/cluster/backups";
 import { afterFailedEviction, beginDrain, dueEvictions, observe, type Risk } from "../../src/cluster/drain";
 import { joinCommand } from "../../src/cluster/join";
 import { hasLocalVolume, type PodMove, trackMoves } from "../../src/cluster/moves";
@@ -252,6 +252,21 @@ test("a damaged record of backups is empty", () => {
   }
   const files = ["old", "new"].map((path) => ({ time: "t", node: "a", path }));
   expect(parseBackupFiles(JSON.stringify({ files })).map(({ path }) => path)).toEqual(["new", "old"]);
+});
+
+test("a schedule has no success from an earlier location", () => {
+  const files = [{ time: "t", node: "a", path: "/mnt/a#3f9a1c20" }];
+  const at = (directory: string): string => JSON.stringify({ schedule: { directory }, files, consecutiveFailures: 1 });
+  expect(parseSchedule(at("/mnt/a"))).toMatchObject({ lastSuccess: files[0], isFailing: true });
+  expect(parseSchedule(at("/mnt/b"))?.lastSuccess).toBeUndefined();
+  expect(parseSchedule(JSON.stringify({ files }))).toBeUndefined();
+});
+
+test("a volume in a repository that cannot be read is not listed as saved", () => {
+  const volume = (...times: number[]): object => ({ pv: { claim: "shop/db", backups: times.map((at) => [at]) } });
+  const index = JSON.stringify({ repositories: { "/read": volume(2e6, 1e6), "/gone": volume() } });
+  expect(parseSavedVolumes(index)).toEqual([{ name: "shop/db", location: "/read", time: "1970-01-01T00:00:02.000Z" }]);
+  expect(parseSavedVolumes("null")).toEqual([]);
 });
 
 test("WireGuard paths name their relay and list faults first", () => {
