@@ -58,6 +58,11 @@ fn automatic_backups_take_back_a_restore_and_outlive_the_store() {
     restore(&a, &[way_back]);
     assert!(has_secret(&a));
 
+    // An interrupted restore without a backup of its own must not be offered that of an earlier restore.
+    a.kubectl(&["create", "--raw", "/shoal/v1/restore/begin", "-f", "/dev/null"]);
+    let printed = restore(&a, &[way_back]);
+    assert!(printed.contains("unfinished restore") && !printed.contains("sudo shoal restore"), "{printed}");
+
     // A backup that fails blocks no restore.
     b.kill_9();
     let directory = a.data.join("automatic-backups");

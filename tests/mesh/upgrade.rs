@@ -250,8 +250,13 @@ fn feature_level_waits_for_the_finalization_or_the_delay() {
     restart(&mut node, level::OWN);
     wait_until("the delay runs", PATIENCE, || same(field(&node, "/nodes/0/report/finalizesInSeconds")?.is_u64(), true));
     assert_eq!(field(&node, "/featureLevel"), Ok(json!(level::OWN - 1)));
+    let has_backup_files = ["automatic-backups", "backup.key"].map(|name| node.data.join(name).exists());
+    assert_eq!(has_backup_files, [level::OWN > level::CLOSED_DEFAULTS; 2]);
     upgrade(&node, &["--finalize"]).expect("a finalization");
     assert_eq!(field(&node, "/featureLevel"), Ok(json!(level::OWN)));
+    wait_until("the objects from before it are saved", PATIENCE, || {
+        same(node.try_shoal(&["backup", "list"])?.contains("before-finalization"), true)
+    });
 
     // By `shoal upgrade`, no delay applies. The installed binary starts the selected one.
     node.shoal(&["config", "set", "upgrade.finalize_after", "0s"]);

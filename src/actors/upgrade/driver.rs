@@ -13,7 +13,6 @@ use crate::service::Service as Task;
 use crate::supervisor::Child;
 use shoal_kube::status::Status;
 use shoal_model::Revision;
-use shoal_plan::cluster::automatic_backups::BackupOccasion;
 use shoal_procedure::upgrade::node::{NodeActivity, ObservedCluster, TestPodState};
 use shoal_procedure::upgrade::operation::UpgradeOperation;
 use shoal_procedure::upgrade::planner::{self, UpgradeAction};
@@ -182,8 +181,9 @@ async fn raise_after_delay(
 }
 
 async fn raise_level(node: &UpgradeNode) -> Result<(), Status> {
-    automatic::take(&node.peers.mesh, &node.peers.store, BackupOccasion::Finalization).await;
-    let level = node.peers.store.raise_level().await.map_err(|error| store_failure(&error))?;
+    let store = &node.peers.store;
+    let raised = automatic::around_finalization(&node.peers.mesh, store, store.raise_level()).await;
+    let level = raised.map_err(|error| store_failure(&error))?;
     tracing::info!(level, "updated the cluster's feature level");
     Ok(())
 }

@@ -6,6 +6,7 @@ use http::Method;
 
 use crate::client::{self, JSON, Session};
 use shoal_plan::cluster::automatic_backups::{BEFORE_RESTORE_PATH, DIRECTORY, KEY_FILE, ReplicaBackups};
+use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
 
 /// The node's key file, if `backup` is in the directory of its automatic backups.
 pub(super) fn key_of(backup: &Path) -> Option<PathBuf> {
@@ -14,8 +15,17 @@ pub(super) fn key_of(backup: &Path) -> Option<PathBuf> {
     Some(directory.with_file_name(KEY_FILE))
 }
 
+pub(super) async fn is_restoring(session: &Session) -> bool {
+    session.get(&format!("/api/v1/namespaces/{MARK_NAMESPACE}/configmaps/{MARK_NAME}"), JSON).await.is_ok()
+}
+
 /// Has the replicas save the objects as they are now, and returns a sentence about how to go back to them.
 pub(super) async fn save_before_restore(session: &Session, namespace: Option<&str>) -> String {
+    if is_restoring(session).await {
+        return "note: an unfinished restore has already changed the objects, so they are not saved again; its first \
+                attempt printed the way back, if there is one"
+            .to_owned();
+    }
     let response = match client::request(Method::POST, BEFORE_RESTORE_PATH, JSON, None) {
         Ok(request) => session.client.request::<Vec<ReplicaBackups>>(request).await.map_err(|error| error.to_string()),
         Err(failure) => Err(failure.message().to_owned()),
@@ -25,12 +35,14 @@ pub(super) async fn save_before_restore(session: &Session, namespace: Option<&st
             if let Some(file) = replicas.iter().find_map(|replica| replica.files.first()) {
                 let scope = namespace.map_or_default(|name| format!(" --namespace {name}"));
                 return format!(
-                    "to take this restore back, run on node {}: sudo shoal restore {}{scope}",
+                    "to take back this restore's changes to objects, but not to volume data, run on node {}: \
+                     sudo shoal restore {}{scope}",
                     file.node, file.path
                 );
             }
             let problem = replicas.into_iter().find_map(|replica| replica.problem);
-            problem.unwrap_or_else(|| "backup.automatic is false, or no replica finished in time".to_owned())
+            let causes = "backup.automatic is false, the upgrade is not finalized, or no replica finished in time";
+            problem.unwrap_or_else(|| causes.to_owned())
         }
         Err(error) => error,
     };

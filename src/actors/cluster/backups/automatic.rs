@@ -1,4 +1,6 @@
 //! Takes the automatic backups of objects on one replica, and serves them to the others.
+//!
+//! Nothing is written or sent before feature level 13: the previous release knows neither the files nor the protocol.
 
 use std::io;
 use std::path::PathBuf;
@@ -61,8 +63,8 @@ pub struct AutomaticBackups {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum AutomaticBackupRequest {
     List,
-    /// Takes a backup now. The response lists only that one.
-    Take(BackupOccasion),
+    /// Takes a backup of this revision, or else of the newest. The response lists only that backup.
+    Take(BackupOccasion, Option<u64>),
 }
 
 impl Protocol for AutomaticBackups {
@@ -75,7 +77,7 @@ impl Protocol for AutomaticBackups {
     fn senders(request: &AutomaticBackupRequest) -> Senders {
         match request {
             AutomaticBackupRequest::List => senders::REPORTS,
-            AutomaticBackupRequest::Take(_) => Senders::Voters,
+            AutomaticBackupRequest::Take(..) => Senders::Voters,
         }
     }
 }
@@ -87,7 +89,20 @@ pub async fn list(mesh: &Mesh, store: &Store) -> Vec<ReplicaBackups> {
 
 /// Makes every replica take a backup. A failure is only reported, because it must block no restore or upgrade.
 pub async fn take(mesh: &Mesh, store: &Store, occasion: BackupOccasion) -> Vec<ReplicaBackups> {
-    call_replicas(mesh, store, AutomaticBackupRequest::Take(occasion), TAKE_TIMEOUT).await
+    call_replicas(mesh, store, AutomaticBackupRequest::Take(occasion, None), TAKE_TIMEOUT).await
+}
+
+/// Runs `finalize`, and makes every replica save the objects as they were before it.
+pub async fn around_finalization<T>(mesh: &Mesh, store: &Store, finalize: impl Future<Output = T>) -> T {
+    if store.level() >= level::CLOSED_DEFAULTS {
+        take(mesh, store, BackupOccasion::Finalization).await;
+        return finalize.await;
+    }
+    // The files may be written only once no rollback is possible, so the replicas read the store's history.
+    let request = AutomaticBackupRequest::Take(BackupOccasion::Finalization, Some(store.revision().0));
+    let result = finalize.await;
+    call_replicas(mesh, store, request, TAKE_TIMEOUT).await;
+    result
 }
 
 async fn call_replicas(
@@ -96,6 +111,9 @@ async fn call_replicas(
     request: AutomaticBackupRequest,
     limit: Duration,
 ) -> Vec<ReplicaBackups> {
+    if store.level() < level::CLOSED_DEFAULTS {
+        return Vec::new();
+    }
     let view = mesh.view().borrow().clone();
     let nodes = store.members().into_iter().map(|replica| NodeId(replica.node.as_str().into()));
     let calls = nodes.filter(|node| node == mesh.me() || view.reaches(node)).map(|node| async move {
@@ -163,15 +181,20 @@ impl AutomaticBackups {
         self.writer.store().get(&restore::mark_key()).is_some()
     }
 
+    fn is_enabled(&self) -> bool {
+        self.settings.current().backup.automatic && self.writer.store().level() >= level::CLOSED_DEFAULTS
+    }
+
     async fn step(&self) -> io::Result<()> {
         // A partly restored cluster must displace no backup, least of all the one that is being restored.
-        let is_wanted = self.settings.current().backup.automatic && !self.is_restoring();
+        let is_wanted = self.is_enabled() && !self.is_restoring();
         let Some(directory) = self.directory().filter(|_| is_wanted) else { return Ok(()) };
         self.share_key(&directory).await?;
         let _turn = self.turn.lock().await;
         let existing = blocking(&directory, BackupDirectory::list).await?;
-        let result = if automatic_backups::is_due(&existing, self.writer.store().revision().0, self.writer.now()) {
-            self.write(&directory, BackupOccasion::Schedule).await
+        let revision = self.writer.store().revision().0;
+        let result = if automatic_backups::is_due(&existing, revision, self.writer.now()) {
+            self.write(&directory, BackupOccasion::Schedule, revision).await.map(drop)
         } else {
             Ok(())
         };
@@ -181,8 +204,7 @@ impl AutomaticBackups {
 
     /// Stores the leader's key, so that each replica can decrypt the files of the others.
     async fn share_key(&self, directory: &BackupDirectory) -> io::Result<()> {
-        let store = self.writer.store();
-        if !store.leads() || store.level() < level::CLOSED_DEFAULTS || self.shared_identity().is_some() {
+        if !self.writer.store().leads() || self.shared_identity().is_some() {
             return Ok(());
         }
         let identity = blocking(directory, |directory| directory.identity(None)).await?;
@@ -199,9 +221,14 @@ impl AutomaticBackups {
     }
 
     /// The caller has the turn.
-    async fn write(&self, directory: &BackupDirectory, occasion: BackupOccasion) -> io::Result<()> {
+    async fn write(
+        &self,
+        directory: &BackupDirectory,
+        occasion: BackupOccasion,
+        revision: u64,
+    ) -> io::Result<AutomaticBackup> {
         let (store, settings) = (self.writer.store(), self.settings.current());
-        let backup = AutomaticBackup { time: self.writer.now(), revision: store.revision().0, occasion };
+        let backup = AutomaticBackup { time: self.writer.now(), revision, occasion };
         let shared = self.shared_identity();
         let prepare = move |directory: &BackupDirectory| directory.create().and(directory.identity(shared));
         let identity = blocking(directory, prepare).await?;
@@ -216,26 +243,23 @@ impl AutomaticBackups {
         let path = directory.path(backup);
         files::write(store, &head, &path, &recipients, settings.agent.reserves.least_free_disk).await?;
         tracing::info!(file = %path.display(), "wrote an automatic backup");
-        Ok(())
+        Ok(backup)
     }
 
-    async fn take(&self, occasion: BackupOccasion) -> io::Result<Option<BackupRecord>> {
-        let is_wanted = self.settings.current().backup.automatic;
+    async fn take(&self, occasion: BackupOccasion, revision: Option<u64>) -> io::Result<Option<BackupRecord>> {
         let _ = timeout(BARRIER_TIMEOUT, self.writer.store().barrier()).await;
+        // No file says which restore it preceded, so the repetition of an interrupted restore is offered none.
+        let is_wanted = self.is_enabled() && !self.is_restoring();
         let Some(directory) = self.directory().filter(|_| is_wanted) else { return Ok(None) };
         let _turn = self.turn.lock().await;
         // A finalization is repeated until it succeeds.
-        let revision = self.writer.store().revision().0;
+        let revision = revision.unwrap_or_else(|| self.writer.store().revision().0);
         let existing = blocking(&directory, BackupDirectory::list).await?;
-        let is_saved = existing.last().is_some_and(|last| (last.occasion, last.revision) == (occasion, revision));
-        if !is_saved && !self.is_restoring() {
-            self.write(&directory, occasion).await?;
-        }
-        // A repeated restore goes back to the state before its first attempt.
-        let all = blocking(&directory, BackupDirectory::list_all).await?;
-        let now = self.writer.now();
-        let newest = all.into_iter().rfind(|(backup, _)| backup.occasion == occasion && backup.time <= now);
-        Ok(newest.map(|(backup, path)| record(&self.writer.node(), backup, path)))
+        let backup = match existing.last().filter(|last| (last.occasion, last.revision) == (occasion, revision)) {
+            Some(saved) => *saved,
+            None => self.write(&directory, occasion, revision).await?,
+        };
+        Ok(Some(record(&self.writer.node(), backup, directory.path(backup))))
     }
 
     async fn describe(&self) -> io::Result<ReplicaBackups> {
@@ -269,10 +293,10 @@ impl Handler<Self> for AutomaticBackups {
     async fn handle(&self, _: &NodeId, request: AutomaticBackupRequest) -> Result<ReplicaBackups, Rejection> {
         let result = match request {
             AutomaticBackupRequest::List => self.describe().await,
-            AutomaticBackupRequest::Take(occasion) => {
+            AutomaticBackupRequest::Take(occasion, revision) => {
                 // The backup must outlive a call that times out.
                 let this = self.clone();
-                let taken = spawn_bounded(async move { Box::pin(this.take(occasion)).await }).await;
+                let taken = spawn_bounded(async move { Box::pin(this.take(occasion, revision)).await }).await;
                 let files = taken.unwrap_or_else(|error| Err(error.into())).map(Vec::from_iter);
                 files.map(|files| ReplicaBackups { files, ..ReplicaBackups::default() })
             }
