@@ -28,6 +28,7 @@ use super::api_certificate::ApiAddresses;
 use super::authority_client::{AuthorityCalls, AuthorityRequest, AuthorityResponse};
 use super::cluster_config::ClusterConfig;
 use crate::control::leader_lease::LeaderLease;
+use crate::pushed_images::verification::CopyVerifier;
 use shoal_kube::status::Status;
 use shoal_mesh::address::Rejection;
 use shoal_mesh::handle::Mesh;
@@ -72,6 +73,7 @@ pub struct AuthorityService {
     lease: Arc<LeaderLease>,
     holds_key: Arc<AtomicBool>,
     retirement: Mutex<RetirementTimer>,
+    image_copies: CopyVerifier,
     turn: tokio::sync::Mutex<()>,
     /// Whether the last join failed or was cancelled during its write, which may still be committed.
     is_join_unfinished: AtomicBool,
@@ -140,6 +142,7 @@ impl AuthorityService {
             terms,
             holds_key,
             retirement: Mutex::default(),
+            image_copies: CopyVerifier::default(),
             turn: tokio::sync::Mutex::new(()),
             is_join_unfinished: AtomicBool::new(false),
             waiting: tokio::sync::Semaphore::new(MAX_WAITING),

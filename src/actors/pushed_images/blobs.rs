@@ -209,12 +209,12 @@ impl BlobStore {
         Ok(is_intact)
     }
 
-    /// Runs [`Self::verify`] without blocking. An I/O error recurs when the blob is next read.
-    pub(super) async fn discard_if_damaged(&self, owner: &ImageOwner, digest: &str) {
+    /// Runs [`Self::verify`] without blocking.
+    pub(super) async fn discard_if_damaged(&self, owner: &ImageOwner, digest: &str) -> io::Result<()> {
         let store = self.clone();
         let owner = owner.clone();
         let digest = digest.to_owned();
-        let _ = spawn_blocking(move || store.verify(&owner, &digest)).await;
+        spawn_blocking(move || store.verify(&owner, &digest)).await?.map(drop)
     }
 
     /// Fails with [`ErrorKind::StorageFull`] unless `bytes` more leave the disk its reserve.

@@ -111,7 +111,7 @@ impl PushedImages {
             for blob in missing {
                 let Err(error) = self.send_blob(node, owner, &blob).await else { continue };
                 // If the local file is the cause, the next attempt must not send it again.
-                self.blobs.discard_if_damaged(owner, &blob.digest).await;
+                let _ = self.blobs.discard_if_damaged(owner, &blob.digest).await;
                 return Err(unavailable(format!("failed to copy {} to node {node}: {error}", blob.digest)));
             }
             Ok(())

@@ -12,7 +12,6 @@ use tokio::sync::Semaphore;
 
 use super::node::PushedImages;
 use super::record::StoredCatalog;
-use super::verification::BlobVerifier;
 use super::wire::{self, BlobHeader, ClaimBlobs, ResolveImage};
 use shoal_kube::object::Object;
 use shoal_mesh::address::Rejection;
@@ -48,7 +47,6 @@ pub fn export(images: &Arc<PushedImages>) {
     let exports = images.mesh.exports();
     exports.serve::<ClaimBlobs>(ClaimBlobs::ACTOR, images.clone());
     exports.serve::<ResolveImage>(ResolveImage::ACTOR, images.clone());
-    BlobVerifier::export(&images.mesh, images.blobs.clone());
     let slots = Arc::new(Semaphore::new(MAX_SENT_TO_WORKERS));
     for (actor, senders) in [(wire::READ, Senders::Members), (wire::WRITE, Senders::Voters)] {
         let streams = BlobStreams { images: images.clone(), is_write: actor == wire::WRITE, slots: slots.clone() };
@@ -129,7 +127,7 @@ impl BlobStream {
             };
             let slot = if holders.is_some() { self.server.slots.acquire().await.ok() } else { None };
             if *verify {
-                images.blobs.discard_if_damaged(owner, &blob.digest).await;
+                images.blobs.discard_if_damaged(owner, &blob.digest).await?;
             }
             // A replica tries the holders itself. Fetching for it could make two replicas wait for each other.
             if let Some(holders) = &holders {

@@ -37,7 +37,7 @@ const MAX_MESSAGE_BYTES: u64 = 1024;
 pub struct BlobHeader {
     pub owner: ImageOwner,
     pub blob: BlobRef,
-    /// The reader has received wrong content, so the sender verifies its file first.
+    /// The sender verifies its file first: the reader has received wrong content, or another holder is leaving.
     pub verify: bool,
 }
 

@@ -12,7 +12,6 @@ use tokio::time::sleep;
 
 use super::{AuthorityService, refused};
 use crate::pushed_images::copies::last_copies;
-use crate::pushed_images::verification::unverified_copies;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -61,7 +60,7 @@ impl AuthorityService {
                 }
                 // Only a node that still runs can replace a damaged copy.
                 progress.pushed_images = if progress.is_live && step == DrainStep::Check {
-                    Box::pin(unverified_copies(&self.mesh, &self.store, &node.0)).await?
+                    Box::pin(self.image_copies.unverified_copies(&self.mesh, &self.store, &node.0)).await?
                 } else {
                     self.last_image_copies(node)?
                 };
