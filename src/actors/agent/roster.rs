@@ -38,6 +38,7 @@ use shoal_plan::cluster::pressure::Scarcity;
 use shoal_plan::cluster::restore;
 use shoal_plan::pod::start_permission::StartWait;
 use shoal_plan::pod::static_pod::is_static_uid;
+use shoal_runtime::volume::VolumeRecord;
 use shoal_store::watch::Batch;
 use shoal_store::{Change, ChangeKind};
 use shoal_world::task::RestartBackoff;
@@ -64,6 +65,8 @@ pub struct Roster {
     found_running_orphan: bool,
     /// The UIDs of those pods, until they are adopted or stopped.
     running_orphans: BTreeSet<String>,
+    /// The volumes that were mounted when this agent started. `None` if they are unknown.
+    found_volumes: Option<Vec<VolumeRecord>>,
     /// The removal of these pod uids is postponed. A restore, or a store that catches up, may bring the pods back.
     spared: BTreeSet<String>,
     tasks: JoinSet<()>,
@@ -99,6 +102,7 @@ impl Roster {
         let inventory = Inventory::take(&*parts.runtime).await.inspect_err(|error| {
             tracing::warn!(%error, "failed to list this node's containers; waiting for the container runtime");
         });
+        let found_volumes = parts.volumes.records().await.ok();
         let fence = NodeFence::new(parts.lease_services());
         let scarce = watch::Sender::default();
         let loops = Loops::start(&parts, &myself, scarce.subscribe());
@@ -117,6 +121,7 @@ impl Roster {
             is_confirmed: false,
             found_running_orphan: false,
             running_orphans: BTreeSet::new(),
+            found_volumes,
             spared: BTreeSet::new(),
             tasks: JoinSet::new(),
             _loops: loops,

@@ -39,6 +39,11 @@ pub fn is_on_node(volume: &NodeVolume) -> bool {
     [PROVISIONER, STATIC_LOCAL, HOST_PATH].contains(&volume.driver.as_str())
 }
 
+/// Whether only one node is meant to write to the volume.
+pub fn is_for_one_node(volume: &NodeVolume) -> bool {
+    is_on_node(volume) || !volume.access_modes.iter().any(|mode| mode == "ReadWriteMany")
+}
+
 /// Whether `new` belongs to the workload of `old`, and both write to data that is meant for one node.
 ///
 /// `ReadWriteOnce` admits all pods of a node, and a ReplicaSet replaces a terminating pod at once. Without this rule, a
@@ -47,14 +52,14 @@ pub fn succeeds(new: &Object, old: &Object, get: Get<'_>) -> bool {
     if new.key.namespace != old.key.namespace || workload(new) != workload(old) {
         return false;
     }
-    let is_for_one_node = |data: &DataVolume| match claims::source(new, &data.volume, get) {
-        Ok(Some(source)) => is_on_node(&source) || !source.access_modes.iter().any(|mode| mode == "ReadWriteMany"),
+    let is_exclusive = |data: &DataVolume| match claims::source(new, &data.volume, get) {
+        Ok(Some(source)) => is_for_one_node(&source),
         Ok(None) | Err(_) => true,
     };
     let written =
         |pod| volumes_of(pod).into_iter().filter(|data| data.is_writable && data.source != DataSource::Inline);
     let old: Vec<DataSource> = written(old).map(|data| data.source).collect();
-    written(new).any(|data| old.contains(&data.source) && is_for_one_node(&data))
+    written(new).any(|data| old.contains(&data.source) && is_exclusive(&data))
 }
 
 /// The kind and name of the pod's workload. It needs no owner object, which a worker lacks and a restore may delete.

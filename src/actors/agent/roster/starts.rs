@@ -4,7 +4,7 @@ use shoal_fault::fault;
 use shoal_kube::object::Object;
 use shoal_model::ObjectKey;
 use shoal_plan::pod::data_users::{self, Get};
-use shoal_plan::pod::data_volumes;
+use shoal_plan::pod::data_volumes::{self, DataSource};
 use shoal_plan::pod::start_permission::{self, StartWait, confirmation_wait, must_not_run_twice};
 use shoal_plan::pod::static_pod::is_static_uid;
 use shoal_view::Stored as _;
@@ -68,11 +68,28 @@ impl Roster {
         // The orphan may be the replacement of this pod. A barrier of an earlier process says nothing about that.
         if self.found_running_orphan && (!data_volumes::volumes_of(pod).is_empty() || must_not_run_twice(pod, &get)) {
             // It may also be the predecessor. Without its object, its workload is unknown.
-            let waits = !self.running_orphans.is_empty() || self.has_predecessor(pod, &get);
+            let waits = self.may_share_volume_with_orphan(pod) || self.has_predecessor(pod, &get);
             return confirmation_wait(pod, self.is_confirmed, &get).or(waits.then_some(StartWait::Predecessor));
         }
         start_permission::start_wait(pod, is_confirmed, &get)
             .or_else(|| self.has_predecessor(pod, &get).then_some(StartWait::Predecessor))
+    }
+
+    fn may_share_volume_with_orphan(&self, pod: &Object) -> bool {
+        let is_orphan_using = |name: String| {
+            let Some(records) = &self.found_volumes else { return true };
+            let claim = Some((pod.key.namespace.to_string(), name));
+            let same = records.iter().filter(|one| one.claim == claim && data_users::is_for_one_node(&one.volume));
+            same.flat_map(|record| &record.users).any(|(uid, _)| self.running_orphans.contains(uid))
+        };
+        let mut written = data_volumes::volumes_of(pod).into_iter().filter(|data| data.is_writable);
+        !self.running_orphans.is_empty()
+            && written.any(|data| match data.source {
+                DataSource::Claim(name) => is_orphan_using(name),
+                // The node has no record of a pod's host paths.
+                DataSource::HostPath(_) => true,
+                DataSource::Inline => false,
+            })
     }
 
     fn has_predecessor(&self, pod: &Object, get: Get<'_>) -> bool {

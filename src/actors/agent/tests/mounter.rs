@@ -88,6 +88,26 @@ async fn a_pod_with_a_claim_or_host_path_does_not_start_beside_a_running_orphan_
     assert_eq!(bench.machine.containers(), before);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_running_orphan_holds_back_only_the_pods_of_its_own_volume() {
+    for has_volume in [true, false] {
+        let mut bench = Bench::with_claim(PROVISIONER, "ReadWriteOnce").await;
+        bench.api.put(key("old"), if has_volume { replica("old", "db") } else { pod("old", json!({}), json!({})) });
+        bench.pass(1).await;
+        bench.halt().await;
+        bench.api.forget(&key("old"));
+        // An unfinished restore keeps the orphan running.
+        let mark = shoal_plan::cluster::restore::mark_key();
+        bench.api.put(mark.clone(), json!({ "metadata": { "name": &*mark.name, "namespace": &*mark.namespace } }));
+        bench.add_user("new").await;
+        bench.boot().await;
+        bench.pass(30).await;
+        assert_eq!(bench.line("new").ends_with("AwaitingPredecessor"), has_volume, "{}", bench.line("new"));
+        assert_eq!(bench.running(), if has_volume { 1 } else { 2 });
+        bench.halt().await;
+    }
+}
+
 /// A pod of the ReplicaSet `owner` that mounts the claim, and needs 20 s to stop.
 fn replica(name: &str, owner: &str) -> Value {
     let container = json!({
