@@ -93,11 +93,18 @@ impl RepositorySchedule<'_> {
         }
         let repository = match self.open().await {
             Ok(repository) => Arc::new(repository),
+            Err(error) if may_still_have_backups(&error, self.failures) => {
+                return self.fail(OPEN_RETRY, &error.to_string()).await;
+            }
             Err(error) => {
                 let forgotten = volume_coverage::forget(&self.config, &self.settings.repository).await;
                 return self.fail(OPEN_RETRY, &error.to_string()).await.and(forgotten);
             }
         };
+        // The earlier backups count again at once, because the new one may take hours or fail.
+        if self.has_failed() {
+            volume_coverage::record(&self.config, repository.clone(), &self.settings.repository).await;
+        }
         let manifest = match self.back_up(&repository, now).await {
             Ok(manifest) => manifest,
             Err(error) => return self.fail(BACKUP_RETRY, &error.to_string()).await,
@@ -158,8 +165,7 @@ impl RepositorySchedule<'_> {
         let head = Head { cluster, revision: store.revision().0, time: now.rfc3339(), release };
         let objects = Bytes::from(chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat());
         let every_micros = i64::try_from(self.settings.every.as_micros()).unwrap_or(i64::MAX);
-        let has_failed = self.failures > 0 || self.history().consecutive_failures > 0;
-        let retry_since = has_failed.then_some(Timestamp(now.0.saturating_sub(every_micros)));
+        let retry_since = self.has_failed().then_some(Timestamp(now.0.saturating_sub(every_micros)));
         volumes::back_up(self.writer, repository, objects, now, true, retry_since).await
     }
 
@@ -221,6 +227,11 @@ impl RepositorySchedule<'_> {
         self.record(|history| history.add_failure(failure.clone())).await
     }
 
+    /// Whether the last attempt failed, here or on an earlier leader.
+    fn has_failed(&self) -> bool {
+        self.failures > 0 || self.history().consecutive_failures > 0
+    }
+
     fn history(&self) -> BackupHistory {
         record::read(self.writer.store(), REPOSITORY_CONFIG_MAP)
     }
@@ -233,6 +244,11 @@ impl RepositorySchedule<'_> {
     fn path_of(&self, id: &str) -> String {
         format!("{}#{id}", self.settings.repository)
     }
+}
+
+/// Whether the backups keep counting after a failure to open their repository. One timeout proves nothing about them.
+fn may_still_have_backups(error: &Error, earlier_failures: u32) -> bool {
+    matches!(error, Error::Io(_) | Error::Locked(_)) && earlier_failures == 0
 }
 
 /// Opens the repository that has the backups `known`. Only the first backup may create one: the directory of a disk that
@@ -278,6 +294,14 @@ impl VolumeHosts for ReplicaWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backups_outlast_one_timeout_but_not_a_missing_repository() {
+        let timeout = Error::Io(std::io::ErrorKind::TimedOut.into());
+        assert!(may_still_have_backups(&timeout, 0));
+        assert!(!may_still_have_backups(&timeout, 1));
+        assert!(!may_still_have_backups(&Error::Invalid(MISSING_REPOSITORY.into()), 0));
+    }
 
     #[test]
     fn schedule_with_a_success_neither_creates_nor_adopts_another_repository() {
