@@ -19,10 +19,10 @@ use super::puller::ImagePuller;
 use shoal_kube::object::Object;
 use shoal_model::CollectTree as _;
 use shoal_plan::cluster::disk_cause::{DiskHistory, DiskShare, DiskUser, DiskVerdict};
-use shoal_plan::cluster::pressure::{self, Candidate, DiskSpace, MEMORY, PROCESSES, Pressure, Scarcity};
+use shoal_plan::cluster::pressure::{self, Candidate, MEMORY, PROCESSES, Pressure, Scarcity};
 use shoal_plan::pod::containers;
 use shoal_plan::storage::local::PROVISIONER;
-use shoal_runtime::volume::{LocalVolumes, Volumes};
+use shoal_runtime::volume::{LocalVolumes, Volumes, space};
 use shoal_runtime::{ContainerRuntime, Error, Image};
 use shoal_world::clock::Clock;
 use shoal_world::directory::disk_usage;
@@ -190,7 +190,7 @@ impl DiskSearch {
         lacks: &str,
     ) -> bool {
         let disk = parts.volumes.disk().await.unwrap_or_default();
-        let claims = measure_claims(parts, disk).await;
+        let claims = measure_claims(parts).await;
         let of_pod = |one: &Candidate| {
             let share = DiskShare { used_bytes: one.used, requested_bytes: one.asked };
             (DiskUser::Pod(one.pod.metadata.uid.clone().unwrap_or_default()), share)
@@ -219,11 +219,13 @@ impl DiskSearch {
     }
 }
 
-/// The mounted local volumes that can grow on `disk`, by claim, with the UIDs of their pods.
-async fn measure_claims(parts: &PressureServices, disk: DiskSpace) -> BTreeMap<String, (DiskShare, BTreeSet<String>)> {
+/// The mounted local volumes that can grow on the disk of the pods, by claim, with the UIDs of their pods.
+async fn measure_claims(parts: &PressureServices) -> BTreeMap<String, (DiskShare, BTreeSet<String>)> {
     let mut claims = BTreeMap::new();
     // The volumes may have a file system of their own.
-    let is_on_disk = |local: &Arc<LocalVolumes>| local.disk_bytes().is_ok_and(|bytes| bytes == disk.bytes);
+    let is_on_disk = |local: &Arc<LocalVolumes>| {
+        space::is_same_disk(local.root(), &local.root().with_file_name("pods")).unwrap_or(true)
+    };
     let Some(local) = parts.volumes.local().filter(is_on_disk) else { return claims };
     for record in parts.volumes.records().await.unwrap_or_default() {
         let is_directory = record.volume.driver == PROVISIONER && !LocalVolumes::is_image(&record.volume);

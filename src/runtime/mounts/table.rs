@@ -39,6 +39,13 @@ impl MountTable {
         self.0.iter().rfind(|entry| entry.point == point)
     }
 
+    /// Whether two paths without symbolic links are on one file system. Unlike `st_dev`, this is true of the
+    /// subvolumes of a btrfs.
+    pub fn is_same_device(&self, one: &Path, other: &Path) -> bool {
+        let device = |path: &Path| Some(&path.ancestors().find_map(|point| self.at(point))?.device);
+        device(one) == device(other)
+    }
+
     /// Whether the topmost mount at `point` binds that directory onto itself, as
     /// [`share`](super::share) does. Unmounting it hides no data.
     pub fn is_self_bind(&self, point: &Path) -> bool {
@@ -81,5 +88,7 @@ mod tests {
             ["/data/pods", "/data/volumes", "/data/plugins", "/data/logs", "/"].map(is_self_bind),
             [true, false, false, false, false]
         );
+        let is_beside_pods = |path| table.is_same_device(Path::new("/data/pods"), Path::new(path));
+        assert_eq!(["/data/logs", "/data/plugins", "/data/volumes/a"].map(is_beside_pods), [true, true, false]);
     }
 }

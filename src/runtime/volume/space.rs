@@ -1,11 +1,18 @@
 //! Measures the free space of a file system.
 
+use std::io;
 use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 
 use crate::Error;
+use crate::mounts::{resolve, table::MountTable};
 use shoal_node::machine::DiskSpace;
+
+/// Whether two directories take their space from one file system.
+pub fn is_same_disk(one: &Path, other: &Path) -> io::Result<bool> {
+    Ok(MountTable::read()?.is_same_device(&resolve(one)?, &resolve(other)?))
+}
 
 /// The file system of `directory`, which need not exist yet.
 pub fn measure(directory: &Path) -> Result<DiskSpace, Error> {
