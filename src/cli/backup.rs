@@ -11,6 +11,7 @@ pub(crate) mod progress;
 mod report;
 mod repository;
 pub(crate) mod restore;
+mod schedule;
 mod survey;
 mod versions;
 mod volumes;
@@ -33,7 +34,6 @@ use super::arguments::backup::BackupFlags;
 use super::client::resources::items;
 use super::client::{self, JSON, Session};
 use super::failure::Failure;
-use shoal_plan::cluster::restore::{MARK_NAME, MARK_NAMESPACE};
 use shoal_store::backup::encryption::{BackupFile, BackupKeys};
 use shoal_store::backup::{Head, verify};
 
@@ -43,8 +43,14 @@ const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Runs `shoal backup`.
 pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
+    if flags.file == Path::new("schedule") {
+        return run_schedule(flags);
+    }
+    if flags.every.is_some() || flags.off {
+        return Err(Failure::usage("--every and --off apply only to `shoal backup schedule`"));
+    }
     if flags.keep.is_some() && !flags.volumes && (flags.repository.is_none() || flags.file != Path::new("prune")) {
-        return Err(Failure::usage("--keep applies only to --volumes and to `shoal backup prune REPOSITORY`"));
+        return Err(Failure::usage("--keep applies only to --volumes, to `schedule` and to `prune REPOSITORY`"));
     }
     if flags.client.namespace.is_some() {
         eprintln!("warning: --namespace is ignored: a backup always covers the whole cluster");
@@ -61,7 +67,16 @@ pub fn run(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         (Some("verify"), Some(location)) if access::is_repository(location) => repository::verify(flags, location),
         (Some("verify"), Some(file)) => verify_file(flags, file),
         (Some("prune"), Some(location)) => repository::prune(flags, location),
-        (_, Some(_)) => Err(Failure::usage("expected one file, or list, verify or prune and a repository")),
+        (_, Some(_)) => Err(Failure::usage("expected one file, or list, verify, prune or schedule and a repository")),
+    }
+}
+
+fn run_schedule(flags: &BackupFlags) -> Result<ExitCode, Failure> {
+    match &flags.repository {
+        _ if flags.output.is_some() => Err(Failure::usage("`shoal backup schedule` has no --output")),
+        Some(location) => client::run(schedule::start(flags, location)),
+        None if flags.off => client::run(schedule::stop(flags)),
+        None => Err(Failure::usage("pass a repository or --off; use ./schedule for a file of that name")),
     }
 }
 
@@ -111,8 +126,7 @@ fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         eprintln!(
             "note: a backup file holds no volume data; `shoal backup --volumes` also saves local volumes and pushed images"
         );
-        let mark = format!("/api/v1/namespaces/{MARK_NAMESPACE}/configmaps/{MARK_NAME}");
-        if session.get(&mark, JSON).await.is_ok() {
+        if automatic::is_restoring(&session).await {
             eprintln!("warning: a restore is in progress, so the backup may hold a partly restored cluster");
         }
         Ok(ExitCode::SUCCESS)

@@ -23,7 +23,7 @@ use super::control::{self, LocalRequest};
 use super::failure::Failure;
 use super::settings::{self, Settings, Sources};
 use super::started;
-pub use change::require_encryption;
+pub use change::{Assignment, change, check_assignment, require_encryption};
 use shoal_actors::node::boot::{self, ADMIN_KUBECONFIG};
 use shoal_api::handlers::cluster_admin::ADMIN_TTL;
 use shoal_plan::cluster::settings::{NAME, NAMESPACE};

@@ -87,6 +87,9 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
     manual_backup_counts(&a, &Repository { path: path("manual"), passphrase: path("passphrase") });
     copies_need_an_administrator(&a, &path("kubeconfig"));
 
+    a.shoal(&["backup", "schedule", "--off"]);
+    assert_eq!(a.shoal(&["config", "get", "backup.repository"]).trim(), "");
+
     b.kill_9();
     images::last_copy_is_reported(&a);
     wait_until("b is down", PATIENCE, || a.sees_ready("b", false));
@@ -122,15 +125,19 @@ fn volume_backup_is_restored_onto_a_node_of_another_name() {
 
 /// Keeps writing to `busy_file`, so that the node must freeze the pod and save a copy. The first attempt lacks the volume.
 fn schedule_a_backup(leader: &Machine, repository: &Repository, busy_file: &Path) {
-    let key = format!("--from-file=passphrase={}", repository.passphrase);
-    leader.kubectl(&["create", "secret", "generic", "shoal-backup-repository", "-n=kube-system", &key]);
+    let schedule = |repository: &Repository, flag| repository.run(leader, &["backup", "schedule"], &[flag]);
+    let unusable =
+        Repository { path: format!("{}/below", repository.passphrase), passphrase: repository.passphrase.clone() };
+    schedule(&unusable, "--keep=9").expect_err("the repository does not open");
+    schedule(repository, "--every=soon").expect_err("the interval is invalid");
+    assert!(!leader.kubectl(&["get", "secrets", "-n=kube-system"]).contains("shoal-backup-repository"));
     let data = busy_file.parent().expect("the volume");
     fs::rename(data, data.with_extension("away")).expect("a rename");
-    leader.shoal(&["config", "set", &format!("backup.repository={}", repository.path)]);
+    schedule(repository, "--keep=9").expect("a schedule");
     wait_for_coverage(leader, "it lacks 1 of the volumes", 0);
     fs::rename(data.with_extension("away"), data).expect("a rename");
     // A changed setting ends the delay before the retry.
-    leader.shoal(&["config", "set", "backup.keep=5"]);
+    schedule(repository, "--keep=5").expect("a changed schedule");
     wait_until("the schedule takes a backup", PATIENCE, || {
         fs::write(busy_file, "row").expect("a file");
         let list = leader.try_shoal(&["backup", "list", "-o=json"])?;

@@ -15,6 +15,7 @@ const BACKUP_EXAMPLES: &str = "Examples:
   shoal backup list
   shoal backup list -o json
   shoal backup --volumes /mnt/backups --passphrase-file passphrase.txt --keep 7
+  shoal backup schedule /mnt/backups --passphrase-file passphrase.txt --every 6h --keep 28
   shoal backup verify /mnt/backups --passphrase-file passphrase.txt
 
 A backup file holds all objects of the cluster, Secrets included, but no volume data. A repository
@@ -33,7 +34,8 @@ const RESTORE_EXAMPLES: &str = "Examples:
     after_help = BACKUP_EXAMPLES,
     override_usage = "shoal backup [OPTIONS] <FILE>\n       shoal backup --volumes [OPTIONS] <REPOSITORY>\n       \
                       shoal backup list [OPTIONS] [REPOSITORY]\n       shoal backup verify [OPTIONS] <REPOSITORY|FILE>\n       \
-                      shoal backup prune --keep <COUNT> [OPTIONS] <REPOSITORY>"
+                      shoal backup prune --keep <COUNT> [OPTIONS] <REPOSITORY>\n       \
+                      shoal backup schedule [OPTIONS] <REPOSITORY|--off>"
 )]
 pub struct BackupFlags {
     /// How to reach the API
@@ -54,9 +56,15 @@ pub struct BackupFlags {
     /// Include the data of local volumes, and write to a repository instead of a file
     #[arg(long, conflicts_with_all = ["plain", "recipient", "repository"])]
     pub volumes: bool,
-    /// With --volumes or `prune`: retain this many backups and delete older ones [default: delete none]
+    /// Retain this many backups in a repository and delete older ones [default: all; with `schedule`, backup.keep]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub keep: Option<u16>,
+    /// With `schedule`: the interval between backups [default: the setting backup.every]
+    #[arg(long, value_name = "DURATION")]
+    pub every: Option<String>,
+    /// With `schedule`: end the scheduled backups to a repository
+    #[arg(long, conflicts_with_all = ["repository", "every", "keep", "keys"])]
+    pub off: bool,
     /// With --volumes: if the last backup is partial and began in the last 12 hours, save only the volumes that it lacks
     #[arg(long, requires = "volumes")]
     pub retry: bool,
@@ -75,7 +83,7 @@ pub struct BackupFlags {
     /// File to write, with mode 0600; or `list` (`ls`) to list the scheduled backups. Use ./list for a file of that name
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The repository to `list`, `verify` or `prune`
+    /// The repository to `list`, `verify`, `prune` or `schedule`
     #[arg(value_name = "REPOSITORY")]
     pub repository: Option<PathBuf>,
 }

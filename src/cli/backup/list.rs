@@ -46,7 +46,7 @@ pub(super) async fn run(session: &Session, flags: &BackupFlags) -> Result<ExitCo
         eprintln!("note: only the newest {MAX_FILES} backups are listed");
     }
     if !has_repository {
-        eprintln!("note: no schedule saves volume data; set backup.repository");
+        eprintln!("note: no schedule saves volume data; run `shoal backup schedule REPOSITORY`");
     }
     for BackupRecord { node, path, .. } in automatic.iter().filter_map(|replica| replica.former.as_ref()) {
         eprintln!("note: the last backup of the former cluster of node {node} is {path}");

@@ -19,7 +19,7 @@ use crate::get::table::ObjectTable;
 use crate::volume::backup_record;
 use shoal_actors::cluster::backups::volumes;
 use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume};
-use shoal_archive::{FORGET_ADVICE, expired_forgetting, holds_images, newest_versions};
+use shoal_archive::{FORGET_ADVICE, RepositoryLocation, RepositorySecrets, expired_forgetting, holds_images, newest_versions};
 use shoal_model::Timestamp;
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -37,14 +37,7 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
     let mut objects = Vec::new();
     let stream = session.client.request_stream(request).await.map_err(|error| session.explain(error))?;
     stream.compat().read_to_end(&mut objects).await?;
-    let may_create = flags.new_repository || !backup_record::knows(&session, &name).await?;
-    let repository = match volumes::blocking(move || BackupRepository::open(&location, &secrets, may_create)).await {
-        Err(Error::Absent(_)) => {
-            backup_record::forget(&session, &name).await;
-            return Err(Failure::new(volumes::MISSING_REPOSITORY).context(&name));
-        }
-        opened => Arc::new(opened?),
-    };
+    let repository = Arc::new(open_for_backup(&session, flags, location, secrets).await?);
     let hosts = ApiHosts::new(&session);
     let retry_since = flags.retry.then_some(Timestamp(time.0 - MAX_RETRIED_AGE.as_micros() as i64));
     let manifest = volumes::back_up(&hosts, &repository, objects.into(), time, false, retry_since).await;
@@ -66,6 +59,24 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
     }
     backup_record::update(&session, repository, &name).await;
     Ok(exit_code(is_failed))
+}
+
+/// Creates a missing repository, unless the cluster has recorded backups at its location.
+pub(super) async fn open_for_backup(
+    session: &Session,
+    flags: &BackupFlags,
+    location: RepositoryLocation,
+    secrets: RepositorySecrets,
+) -> Result<BackupRepository, Failure> {
+    let name = location.to_string();
+    let may_create = flags.new_repository || !backup_record::knows(session, &name).await?;
+    match volumes::blocking(move || BackupRepository::open(&location, &secrets, may_create)).await {
+        Err(Error::Absent(_)) => {
+            backup_record::forget(session, &name).await;
+            Err(Failure::new(volumes::MISSING_REPOSITORY).context(&name))
+        }
+        opened => Ok(opened?),
+    }
 }
 
 pub(super) fn list(flags: &BackupFlags, location: &Path) -> Result<ExitCode, Failure> {

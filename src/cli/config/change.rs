@@ -117,7 +117,8 @@ pub async fn require_encryption(session: &Session, may_turn_on: bool) -> Result<
     encryption::wait_for_switch(session, true).await.map(drop)
 }
 
-fn check_assignment(key: &str, value: Option<&str>) -> Result<(), Failure> {
+/// Rejects a key that is not a cluster setting, and an invalid value.
+pub fn check_assignment(key: &str, value: Option<&str>) -> Result<(), Failure> {
     match (settings::scope_of(key)?, value) {
         (SettingScope::Node, _) => Err(Failure::new(format!(
             "{key} is a node setting: edit /etc/shoal/config.toml on the node, and restart the node"

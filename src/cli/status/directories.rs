@@ -99,7 +99,7 @@ fn volume_lines(coverage: &BackupCoverage) -> Vec<String> {
         lines.push(format!("and {} more; see `shoal volume copies`", uncovered - MAX_VOLUME_LINES));
     }
     if uncovered > 0 && !coverage.scheduled {
-        lines.push("to save volume data, set backup.repository or run `shoal backup --volumes`".to_owned());
+        lines.push("to save volume data, run `shoal backup schedule` or `shoal backup --volumes`".to_owned());
     }
     lines
 }
