@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rustic_core::Id;
 
 use crate::error::Error;
+use crate::held::carry_over;
 use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
 use crate::manifest::{BackupManifest, FORMAT, IMAGES_PREFIX, OmittedVolume, SavedContent, SavedVolume, holds_images};
 use crate::relay::{JobError, run_job};
@@ -95,7 +96,7 @@ impl<'a> BackupCoordinator<'a> {
     /// Saves the volumes and then the objects. A volume whose node fails is recorded as missing. If the repository
     /// fails, no backup is recorded.
     pub async fn back_up(&self, order: BackupOrder) -> Result<BackupManifest, Error> {
-        let id = format!("{:08x}", Id::random().as_u32());
+        let id = new_backup_id();
         let mut by_node: BTreeMap<String, Vec<Vec<HostedVolume>>> = BTreeMap::new();
         let mut manifest = BackupManifest { format: FORMAT, id: id.clone(), ..order.manifest };
         for group in order.groups {
@@ -143,6 +144,27 @@ impl<'a> BackupCoordinator<'a> {
             }
         }
         self.back_up(order).await
+    }
+
+    /// Saves the volumes of one pod, all or none. They are in no backup until [`Self::add`] gets the result.
+    pub async fn save(&self, group: &[HostedVolume], manifest: BackupManifest) -> Result<BackupManifest, Error> {
+        let mut manifest = BackupManifest { format: FORMAT, id: new_backup_id(), ..manifest };
+        for result in self.save_group(&manifest.id, group).await?.map_err(io::Error::other)? {
+            match result {
+                VolumeResult::Saved(one) => manifest.volumes.push(SavedVolume { time: manifest.time.clone(), ..one }),
+                VolumeResult::Missing(one) | VolumeResult::Deleted(one) => return Err(Error::Invalid(one.reason)),
+            }
+        }
+        Ok(manifest)
+    }
+
+    /// Records a backup of the volumes in `manifest` and of the newest version of all others in the repository.
+    pub async fn add(&self, mut manifest: BackupManifest, objects: Bytes) -> Result<(), Error> {
+        self.blocking(move |repository, lease| {
+            carry_over(&mut manifest, &repository.list()?.backups);
+            repository.commit(lease, &manifest, objects)
+        })
+        .await
     }
 
     /// Returns the spare disk space of `node`, and the names of the `volumes` that have data on it.
@@ -291,6 +313,10 @@ impl<'a> BackupCoordinator<'a> {
 }
 
 const UNEXPECTED: &str = "the node sent an unexpected result";
+
+fn new_backup_id() -> String {
+    format!("{:08x}", Id::random().as_u32())
+}
 
 fn job_volume(volume: &HostedVolume, key: VolumeKey) -> JobVolume {
     JobVolume { name: volume.name.clone(), object: volume.object.clone(), key }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -61,6 +62,12 @@ pub enum VolumeJob {
     CheckImported(JobVolume),
     /// Stages and installs data from another cluster. The stream then carries [`shoal_transfer::ImportPacket`]s.
     Import(ImportJob),
+    /// Finds out whether the volumes, which have no keys, have changed.
+    Scan(Vec<JobVolume>),
+    /// Reports on the repository of automatic copies with this name, and lists the copies that may yield to pods.
+    Holdings { repository: String, expendable: Vec<String> },
+    /// Serves the files of that repository until the stream ends. Pruning may exceed its share of the disk.
+    Hold { repository: String, is_pruning: bool },
 }
 
 impl VolumeJob {
@@ -82,6 +89,12 @@ pub struct RestoreOptions {
     pub saved_at: Option<Timestamp>,
     /// Whether replaced data is deleted if the trash cannot take it.
     pub accepts_loss: bool,
+    /// Whether the node admits no further pod to the volume, and waits until the caller has stopped the others.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_pods: bool,
+    /// The node's own repository of automatic copies, which it then reads directly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_repository: Option<String>,
 }
 
 /// The import of one volume, which has no key.
@@ -144,6 +157,34 @@ pub enum JobOutcome {
     /// `None` if the directory does not exist.
     Probed(Option<DirectoryProbe>),
     IsUnchangedImport(bool),
+    Scanned(VolumeScan),
+    /// `None` if the node stores no volume data.
+    Holdings(Option<NodeHoldings>),
+}
+
+/// The result of [`VolumeJob::Scan`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeScan {
+    /// For each volume, a text that every write changes; `None` if it was just written.
+    pub stamps: Vec<Option<String>>,
+    /// For how long the node process has frozen pods since its start, for any copy.
+    pub frozen_for: Duration,
+}
+
+/// The result of [`VolumeJob::Holdings`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeHoldings {
+    /// The repository's directory, which may not exist.
+    pub path: String,
+    /// The names of its snapshots, which change with each backup and with pruning.
+    pub backups: BTreeSet<String>,
+    /// The volumes that have a repository in it.
+    pub held: BTreeSet<String>,
+    /// The volumes whose own data is on the node.
+    pub live: BTreeSet<String>,
+    pub spare_bytes: u64,
+    /// The part of `spare_bytes` that is within the repository's share of the disk.
+    pub room_bytes: u64,
 }
 
 /// The state of a node's disk.

@@ -42,6 +42,18 @@ pub struct BackupManifest {
     /// Whether retention has deleted some of the volumes, which are then in `missing`.
     #[serde(default)]
     pub reduced: bool,
+    /// Only in the repositories of automatic copies. By volume.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, CopyNote>,
+}
+
+/// What a new leader needs to continue the automatic copies of a volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CopyNote {
+    /// From the scan before the copy; `None` if the volume was being written.
+    pub stamp: Option<String>,
+    pub interval_seconds: u64,
 }
 
 /// One volume of a backup.

@@ -116,7 +116,7 @@ impl PackWriter {
     pub(crate) fn read_tree(&self, id: &Id) -> Option<(Vec<u8>, u32)> {
         let (pack, blob) = self.old_trees.get(id)?;
         let encrypted = self.backend.read_partial(FileType::Pack, pack, false, blob.offset, blob.length).ok()?;
-        Some((self.decrypt(&encrypted).ok()?, blob.uncompressed_length?))
+        Some((decrypt(&self.key, &encrypted).ok()?, blob.uncompressed_length?))
     }
 
     pub(crate) fn add_chunk(&self, chunk: &[u8]) -> io::Result<Id> {
@@ -130,7 +130,7 @@ impl PackWriter {
 
     /// Adds a blob unless it is known. The hash and the length are those before compression.
     pub(crate) fn add(&self, kind: BlobType, hash: &Digest, compressed: Vec<u8>, plain_bytes: usize) -> io::Result<()> {
-        let encrypted = self.encrypt(&compressed)?;
+        let encrypted = encrypt(&self.key, &compressed)?;
         drop(compressed);
         let narrow = |bytes: usize| u32::try_from(bytes).map_err(|_| io::Error::other("the directory is too large"));
         let (id, length, plain_bytes) = (id_of(hash), narrow(encrypted.len())?, narrow(plain_bytes)?);
@@ -177,7 +177,7 @@ impl PackWriter {
     fn write_pack(&self, pack: OpenPack) -> io::Result<()> {
         let OpenPack { mut content, header, blobs } = pack;
         self.state.lock().added_bytes += content.len() as u64;
-        let header = self.encrypt(&header)?;
+        let header = encrypt(&self.key, &header)?;
         content.extend_from_slice(&header);
         content.extend((header.len() as u32).to_le_bytes());
         let id = self.write(FileType::Pack, content)?;
@@ -196,7 +196,7 @@ impl PackWriter {
     }
 
     fn read_index(&self, id: &Id) -> io::Result<PackIndex> {
-        let mut json = self.decrypt(&stored(self.backend.read_full(FileType::Index, id))?)?;
+        let mut json = decrypt(&self.key, &stored(self.backend.read_full(FileType::Index, id))?)?;
         if let [COMPRESSED_FILE, compressed @ ..] = json.as_slice() {
             let mut plain = Vec::new();
             zstd::Decoder::with_buffer(compressed)?.take(MAX_INDEX_BYTES as u64).read_to_end(&mut plain)?;
@@ -206,7 +206,7 @@ impl PackWriter {
     }
 
     fn write_json(&self, kind: FileType, json: &[u8]) -> io::Result<()> {
-        self.write(kind, self.encrypt(&[vec![COMPRESSED_FILE], compress(json)?].concat())?).map(drop)
+        self.write(kind, encrypt(&self.key, &[vec![COMPRESSED_FILE], compress(json)?].concat())?).map(drop)
     }
 
     fn write(&self, kind: FileType, content: Vec<u8>) -> io::Result<Id> {
@@ -214,24 +214,23 @@ impl PackWriter {
         stored(self.backend.write_bytes(kind, &id, false, content.into()))?;
         Ok(id)
     }
+}
 
-    /// Returns the nonce, the ciphertext and the MAC. Like [`compress`], it checks its result.
-    fn encrypt(&self, plain: &[u8]) -> io::Result<Vec<u8>> {
-        let error = || io::Error::other("failed to encrypt the data");
-        let mut nonce = [0_u8; NONCE_BYTES];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| error())?;
-        let cipher = Aes256CtrPoly1305Aes::new(&self.key);
-        let mut encrypted = cipher.encrypt(Nonce::from_slice(&nonce), plain).map_err(|_| error())?;
-        encrypted = [nonce.as_slice(), encrypted.as_slice()].concat();
-        if self.decrypt(&encrypted)? == plain { Ok(encrypted) } else { Err(error()) }
-    }
+/// Returns the nonce, the ciphertext and the MAC. Like [`compress`], it checks its result.
+pub(crate) fn encrypt(key: &Key, plain: &[u8]) -> io::Result<Vec<u8>> {
+    let error = || io::Error::other("failed to encrypt the data");
+    let mut nonce = [0_u8; NONCE_BYTES];
+    SystemRandom::new().fill(&mut nonce).map_err(|_| error())?;
+    let cipher = Aes256CtrPoly1305Aes::new(key);
+    let mut encrypted = cipher.encrypt(Nonce::from_slice(&nonce), plain).map_err(|_| error())?;
+    encrypted = [nonce.as_slice(), encrypted.as_slice()].concat();
+    if decrypt(key, &encrypted)? == plain { Ok(encrypted) } else { Err(error()) }
+}
 
-    fn decrypt(&self, encrypted: &[u8]) -> io::Result<Vec<u8>> {
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the data cannot be decrypted");
-        let (nonce, rest) = encrypted.split_at_checked(NONCE_BYTES).ok_or_else(damaged)?;
-        let cipher = Aes256CtrPoly1305Aes::new(&self.key);
-        cipher.decrypt(Nonce::from_slice(nonce), rest).map_err(|_| damaged())
-    }
+fn decrypt(key: &Key, encrypted: &[u8]) -> io::Result<Vec<u8>> {
+    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the data cannot be decrypted");
+    let (nonce, rest) = encrypted.split_at_checked(NONCE_BYTES).ok_or_else(damaged)?;
+    Aes256CtrPoly1305Aes::new(key).decrypt(Nonce::from_slice(nonce), rest).map_err(|_| damaged())
 }
 
 /// Returns one Zstandard frame. It is checked, because all later backups would share a blob that faulty memory damaged.

@@ -75,6 +75,9 @@ impl JobScope {
             | VolumeJob::ProbeDirectory(_)
             | VolumeJob::CheckImported(_)
             | VolumeJob::Import(_)
+            | VolumeJob::Scan(_)
+            | VolumeJob::Holdings { .. }
+            | VolumeJob::Hold { .. }
             | VolumeJob::Recover { .. }
             | VolumeJob::RestoreImages(_) => &[],
             VolumeJob::Save { volumes, .. } => volumes.as_slice(),

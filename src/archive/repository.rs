@@ -15,6 +15,7 @@ use crate::check::check;
 use crate::directory::DRAFT_SUFFIX;
 use crate::error::Error;
 use crate::files::FileStore;
+use crate::generated_key::{GeneratedKey, add_key_file};
 use crate::location::{RepositoryLocation, RepositorySecrets};
 use crate::lock::{LockMode, RepositoryLock};
 use crate::manifest::BackupManifest;
@@ -38,6 +39,8 @@ pub struct BackupRepository {
     store: Arc<dyn FileStore>,
     key: MasterKey,
     passphrase: String,
+    /// Whether the passphrase is that of a [`GeneratedKey`].
+    is_generated: bool,
 }
 
 /// Protects the repository from pruning while it exists. Dropping it blocks.
@@ -65,7 +68,7 @@ impl BackupRepository {
     ) -> Result<Self, Error> {
         let backend = ResticBackend::new(store.clone(), CLUSTER.into());
         let credentials = Credentials::password(passphrase);
-        let opened = |key| Self { store: store.clone(), key, passphrase: passphrase.to_owned() };
+        let opened = |key| Self { store: store.clone(), key, passphrase: passphrase.to_owned(), is_generated: false };
         if !backend.exists()? {
             if !may_create {
                 return Err(Error::Absent(name.into()));
@@ -80,6 +83,23 @@ impl BackupRepository {
             Err(error) if error.is_incorrect_password() => Err(Error::WrongPassphrase(name.into())),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// The repository of automatic copies in `store`. Nothing is read yet.
+    pub fn held(store: Arc<dyn FileStore>, key: &GeneratedKey) -> Result<Self, Error> {
+        Ok(Self { store, key: key.master_key()?, passphrase: key.passphrase().to_owned(), is_generated: true })
+    }
+
+    /// Creates a repository of automatic copies if it is missing.
+    pub fn prepare_held(&self) -> Result<(), Error> {
+        let backend = ResticBackend::new(self.store.clone(), CLUSTER.into());
+        if !backend.exists()? {
+            let _lock = RepositoryLock::acquire(&self.store, LockMode::Exclusive)?;
+            add_key_file(&backend, &self.key, &self.passphrase)?;
+            let credentials = Credentials::Masterkey(self.key.clone());
+            backend.repository()?.init(&credentials, &KeyOptions::default(), &catalog_options())?;
+        }
+        Ok(())
     }
 
     /// Takes a lease for writing. It waits a minute for pruning to end.
@@ -182,10 +202,13 @@ impl BackupRepository {
             volume.backend.repository()?.init(&volume.credentials, &KeyOptions::default(), &options)?;
         }
         // Only restic needs the key file.
-        if volume.backend.list(FileType::Key)?.is_empty() {
-            volume.open()?.add_key(&self.passphrase, &KeyOptions::default())?;
+        if !volume.backend.list(FileType::Key)?.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        if self.is_generated {
+            return add_key_file(&volume.backend, &self.volume_key(name).master_key()?, &self.passphrase);
+        }
+        Ok(volume.open()?.add_key(&self.passphrase, &KeyOptions::default()).map(drop)?)
     }
 
     /// Writes the objects and the manifest. The backup exists from then on.
@@ -256,9 +279,13 @@ fn create(
     for key in backend.list(FileType::Key)? {
         backend.remove(FileType::Key, &key, false)?;
     }
+    Ok(backend.repository()?.init(credentials, &KeyOptions::default(), &catalog_options())?.key())
+}
+
+fn catalog_options() -> ConfigOptions {
     let mut options = config_options(OBJECT_CHUNK_SIZE);
     options.set_chunk_min_size = options.set_chunk_size;
-    Ok(backend.repository()?.init(credentials, &KeyOptions::default(), &options)?.key())
+    options
 }
 
 /// Fails if a manifest is unreadable, because the data that it needs is then unknown.

@@ -52,16 +52,25 @@ pub struct PendingSnapshot {
 impl VolumeKey {
     /// Derives the key from the cluster repository's key, which saves one run of scrypt for each volume.
     pub(crate) fn derive(cluster: &MasterKey, volume: &str) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA512, &cluster.encrypt);
-        Self(Bytes::copy_from_slice(hmac::sign(&key, format!("shoal volume key 1 {volume}").as_bytes()).as_ref()))
+        Self::sign(&cluster.encrypt, &format!("shoal volume key 1 {volume}"))
     }
 
-    fn master_key(&self) -> Option<MasterKey> {
+    pub(crate) fn sign(secret: &[u8], purpose: &str) -> Self {
+        let key = hmac::Key::new(hmac::HMAC_SHA512, secret);
+        Self(Bytes::copy_from_slice(hmac::sign(&key, purpose.as_bytes()).as_ref()))
+    }
+
+    pub(crate) fn master_key(&self) -> Result<MasterKey, Error> {
+        let bytes = self.bytes()?;
         let mut key = MasterKey::new();
-        key.encrypt = self.0.get(..32)?.to_vec();
-        key.mac.k = self.0.get(32..48)?.to_vec();
-        key.mac.r = self.0.get(48..64)?.to_vec();
-        Some(key)
+        key.encrypt = bytes[..32].to_vec();
+        key.mac.k = bytes[32..48].to_vec();
+        key.mac.r = bytes[48..].to_vec();
+        Ok(key)
+    }
+
+    fn bytes(&self) -> Result<[u8; 64], Error> {
+        self.0.first_chunk().copied().ok_or_else(|| Error::Invalid("the volume's key is malformed".into()))
     }
 }
 
@@ -72,11 +81,8 @@ impl VolumeRepository {
         if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
             return Err(Error::Invalid(format!("{name:?} is not a valid volume name")));
         }
-        let (Some(master), Some(key)) = (key.master_key(), key.0.first_chunk::<64>().copied()) else {
-            return Err(Error::Invalid("the volume's key is malformed".into()));
-        };
         let backend = ResticBackend::new(store, format!("{VOLUMES}/{name}"));
-        Ok(Self { backend, credentials: Credentials::Masterkey(master), key })
+        Ok(Self { backend, credentials: Credentials::Masterkey(key.master_key()?), key: key.bytes()? })
     }
 
     /// Stores the chunks of `capture` that the repository lacks, for the backup `backup_id`.

@@ -147,6 +147,9 @@ fn work(job: VolumeJob, link: &JobLink, began: Timestamp, read_bytes: Arc<Atomic
         | VolumeJob::Inventory
         | VolumeJob::ProbeDirectory(_)
         | VolumeJob::CheckImported(_)
+        | VolumeJob::Scan(_)
+        | VolumeJob::Holdings { .. }
+        | VolumeJob::Hold { .. }
         | VolumeJob::Import(_)
         | VolumeJob::Recover { .. }
         | VolumeJob::RestoreImages(_) => Err(Error::Invalid("unexpected job".into())),

@@ -244,8 +244,12 @@ impl<'a> VolumeRestore<'a> {
             let planned = self.outcomes.get(&volume.name).map_or(VolumeAction::Restore, |outcome| outcome.action);
             self.hosts.erase_progress();
             eprintln!("restoring {} of {} on node {}", describe_size(content.size_bytes), volume.claim, volume.node);
-            let options =
-                RestoreOptions { claim: volume.claim.clone(), saved_at: Timestamp::parse(time), accepts_loss };
+            let options = RestoreOptions {
+                claim: volume.claim.clone(),
+                saved_at: Timestamp::parse(time),
+                accepts_loss,
+                ..RestoreOptions::default()
+            };
             let result = self.coordinator.restore(volume, content, planned == VolumeAction::Overwrite, options).await;
             let action = result.map(|is_written| if is_written { planned } else { VolumeAction::Keep });
             let note = if action == Ok(VolumeAction::Overwrite) { self.find_overwritten(volume).await } else { None };
