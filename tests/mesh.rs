@@ -76,6 +76,8 @@ mod upgrade;
 mod versions;
 #[cfg(test)]
 mod volume_backups;
+#[cfg(test)]
+mod volume_copies;
 mod volume_moves;
 mod voters;
 mod workers;

@@ -50,5 +50,6 @@ pub mod store_key;
 pub mod trust_sync;
 pub mod tunnel_check;
 pub mod tunnel_records;
+pub mod volume_copies;
 pub mod volume_coverage;
 pub mod volume_jobs;

@@ -6,6 +6,7 @@
 pub(crate) mod access;
 mod automatic;
 mod images;
+mod key;
 mod list;
 pub(crate) mod progress;
 mod report;
@@ -112,6 +113,9 @@ fn write_file(flags: &BackupFlags) -> Result<ExitCode, Failure> {
         let session = Session::open(&flags.client).await?;
         if flags.is_list() {
             return list::run(&session, flags).await;
+        }
+        if flags.is_word("key") {
+            return key::run(&session, flags).await.map(|()| ExitCode::SUCCESS);
         }
         let keys = keys_to_write(&session, flags).await?;
         eprintln!("backing up the objects of the cluster at {}", session.url());

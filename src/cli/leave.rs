@@ -104,7 +104,7 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
             let after = endpoint.drain(node, DrainStep::Inspect).await.ok().flatten();
             warn_of_volumes(after.as_ref().unwrap_or(&before), node);
         }
-        wait_for_image_copies(endpoint, node, &before, flags.timeout).await?;
+        wait_for_copies(endpoint, node, &before, flags.timeout).await?;
         endpoint.remove(node).await
     };
     let removed = removal.await;
@@ -114,8 +114,9 @@ async fn drain_and_remove(endpoint: &NodeEndpoint, node: &str, flags: &LeaveFlag
     removed
 }
 
-/// Waits until the leader's repair has copied the pushed images that only `node` has.
-async fn wait_for_image_copies(
+/// Waits until the leader's repair has copied the pushed images that only `node` has. Another node may have failed
+/// during the drain, and left the last copy of a volume here.
+async fn wait_for_copies(
     endpoint: &NodeEndpoint,
     node: &str,
     before: &DrainProgress,
@@ -131,6 +132,9 @@ async fn wait_for_image_copies(
                     "no other node has a verified copy of these pushed images yet: {}",
                     abbreviate(&progress.pushed_images)
                 )
+            }
+            Ok(Some(progress)) if !progress.last_volume_copies.is_empty() => {
+                format!("it has the last copy of these volumes: {}", abbreviate(&progress.last_volume_copies))
             }
             Ok(_) => return Ok(()),
             // The removal repeats the check of the quorum, and reports its failure at once.
@@ -174,12 +178,18 @@ fn check_drain(before: &DrainProgress, node: &str, flags: &LeaveFlags) -> Result
             abbreviate(&before.pushed_images)
         ));
     }
+    if !before.last_volume_copies.is_empty() {
+        refusals.push(format!(
+            "it has the last copy of these volumes; start their nodes, or run `shoal volume rescue` first: {}",
+            abbreviate(&before.last_volume_copies)
+        ));
+    }
     if refusals.is_empty() {
         return Ok(());
     }
     Err(Failure::new(format!(
         "node {node} cannot leave; nothing was changed:\n  {}\n--force skips the drain, and gives up the local volumes \
-         and the last copies of pushed images, and starts the node's pods elsewhere even if they still run",
+         and the last copies of volumes and pushed images, and starts the node's pods elsewhere even if they still run",
         refusals.join("\n  ")
     )))
 }
@@ -224,13 +234,16 @@ fn effects(before: Option<&DrainProgress>, flags: &LeaveFlags) -> Vec<String> {
     let fate = if moves_volumes(before, flags) {
         "moves to another node; if it is static or ephemeral, it becomes unavailable instead"
     } else {
-        "becomes unavailable; it has no other copy"
+        "becomes unavailable; `shoal volume rescue` can bring back its last automatic copy"
     };
     effects.extend(before.local_volumes.iter().map(|volume| format!("local volume {volume} {fate}")));
     effects.extend(before.host_paths.iter().map(|path| format!("the data in host path {path} stays on the machine")));
     if !before.pushed_images.is_empty() {
         let fate = if flags.force { "lose their last copy" } else { "are first copied to another node" };
         effects.push(format!("these pushed images {fate}: {}", abbreviate(&before.pushed_images)));
+    }
+    if !before.last_volume_copies.is_empty() {
+        effects.push(format!("these volumes lose their last copy: {}", abbreviate(&before.last_volume_copies)));
     }
     if !before.volume_snapshots.is_empty() {
         effects.push(format!("these VolumeSnapshots are lost: {}", abbreviate(&before.volume_snapshots)));

@@ -118,6 +118,7 @@ fn print_out(report: &StatusReport, flags: &StatusFlags) -> Result<ExitCode, Fai
 
 fn print(report: &StatusReport, apps: &ApplicationHealth, nodes: &[&NodeSummary], all_controllers: bool) {
     print_verdict(&report.verdict);
+    directories::print_single_copies(report);
     println!("{}", apps.to_text());
     println!("API       {} (Kubernetes {})", report.api, report.kubernetes_version);
     println!("Program   shoal {}", env!("CARGO_PKG_VERSION"));

@@ -6,6 +6,7 @@ mod copies;
 mod evacuate;
 mod listing;
 mod progress;
+mod rescue;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -45,8 +46,15 @@ enum VolumeArgument<'a> {
 /// Runs the command.
 pub fn run(flags: &VolumeFlags) -> Result<ExitCode, Failure> {
     client::run(async {
-        let session = Session::open(&flags.client).await?;
+        let session = Session::open(&flags.client).await.map_err(|failure| match &flags.command {
+            VolumeCommand::Rescue { node, .. } => rescue::with_recovery_steps(&failure, node),
+            _ => failure,
+        })?;
         match &flags.command {
+            VolumeCommand::Rescue { node, options } => Box::pin(rescue::rescue_node(&session, node, options)).await,
+            VolumeCommand::Restore(flags) => {
+                Box::pin(rescue::restore(&session, &volume_name(&session, &flags.claim).await?, flags)).await
+            }
             VolumeCommand::List(flags) => list_volumes(&session, flags).await,
             VolumeCommand::Copies(wanted) => {
                 let filter = match wanted.claim.as_deref().map(VolumeArgument::parse).transpose()? {

@@ -3,6 +3,7 @@
 //! `local` is the provisioner in the box; `node_volume` is what drivers are told; `expansion` a node's part in growth.
 
 pub mod attachment;
+pub mod copies;
 pub mod coverage;
 pub mod csi_driver;
 pub mod csi_node;
@@ -14,6 +15,7 @@ pub mod moves;
 mod names;
 pub mod nfs;
 pub mod node_volume;
+pub mod rescue;
 pub mod volume_snapshot;
 
 use std::sync::Arc;

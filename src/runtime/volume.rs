@@ -53,6 +53,7 @@ pub use kind::VolumeKind;
 pub use local::contents::{ConsistentCopy, CopySettings, LocalVolumes};
 pub use local::detach_images;
 pub use local::exchange::{Replacement, TrashRequest};
+pub use local::held::{HeldCopies, HeldSession};
 pub use local::snapshots::{LocalSnapshots, SnapshotManifest};
 pub use local::trash::{TRASH_AREA, TrashLimits, TrashSlot, VolumeTrash};
 pub use locks::NamedLocks;

@@ -33,6 +33,7 @@ use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
 use shoal_plan::net::tunnels::TunnelReport;
+use shoal_plan::storage::rescue::{AutomaticCopy, RescueReport, RescueRequest};
 use shoal_view::ObjectCache;
 use shoal_world::World;
 
@@ -133,6 +134,14 @@ impl ClusterAdmin for Members {
 
     async fn back_up_before_restore(&self) -> Vec<ReplicaBackups> {
         super::backups::automatic::take(&self.mesh, &self.quorum.store, BackupOccasion::Restore).await
+    }
+
+    async fn automatic_copies(&self) -> Result<Vec<AutomaticCopy>, Status> {
+        super::volume_copies::list(&self.mesh, &self.quorum.store).await
+    }
+
+    async fn rescue_volumes(&self, request: RescueRequest) -> Result<RescueReport, Status> {
+        super::volume_copies::rescue(&self.mesh, &self.quorum.store, &request).await
     }
 
     async fn members(&self) -> Result<Value, Status> {

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::link_survey::only_links;
 use super::members::Members;
-use super::{admission_status, backups, host_addresses, manifests, volume_coverage};
+use super::{admission_status, backups, host_addresses, manifests, volume_copies, volume_coverage};
 use crate::network::tunnel_reports;
 use shoal_api::handlers::cluster_admin::{self, PodScope};
 use shoal_api::handlers::health::tasks;
@@ -49,12 +49,17 @@ impl Members {
         let is_encrypted = self.settings.current().network.wireguard.is_enabled;
         let faults = tunnel_reports::faults(&self.mesh, &snapshot, is_encrypted);
         let automatic = backups::automatic::list(&self.mesh, &self.quorum.store);
-        let (mut report, faults, automatic_backups) = tokio::join!(self.health_report(scope), faults, automatic);
+        let copies = volume_copies::report(&self.mesh, &self.quorum.store);
+        let (mut report, faults, automatic_backups, volume_copies) =
+            tokio::join!(self.health_report(scope), faults, automatic, copies);
+        if let Some(copies) = &volume_copies {
+            report.verdict.degrade(&copies.reasons(report.volume_backups.as_ref()));
+        }
         report.verdict.degrade(&faults);
         report.verdict.degrade(&automatic_backups.iter().filter_map(ReplicaBackups::failure).collect::<Vec<_>>());
         let network = encryption_warning(snapshot.nodes(), is_encrypted).into_iter().chain(faults).collect();
         let tunnels = if scope == PodScope::ThisNode { tunnel_reports::own(&self.mesh).await } else { None };
-        StatusReport { network, tunnels, automatic_backups, ..report }
+        StatusReport { network, tunnels, automatic_backups, volume_copies, ..report }
     }
 
     /// The report without the state of encryption and the automatic backups.

@@ -183,7 +183,7 @@ fn candidate(store: &Store, volume: &Value) -> Option<BackupCandidate> {
     })
 }
 
-fn is_excluded(store: &Store, volume: &Value) -> bool {
+pub(super) fn is_excluded(store: &Store, volume: &Value) -> bool {
     let namespace = text(volume, "/spec/claimRef/namespace");
     let claim =
         store.get(&ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, namespace, text(volume, "/spec/claimRef/name")));

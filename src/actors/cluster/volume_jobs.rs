@@ -1,5 +1,6 @@
 //! A node's part in backups, restores and imports of its local volumes. Each job arrives on a stream of the mesh.
 
+mod holder;
 mod import;
 mod recover;
 mod restore;
@@ -16,10 +17,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{Mutex, Semaphore};
 
+use self::holder::CopyHolder;
 use crate::pushed_images::PushedImages;
 use crate::pushed_images::backup::ImageJobs;
 use shoal_archive::{ImportJob, ImportLink, JobStream, receive_job, serve_received_job};
-use shoal_archive::{JOB_VERSION, JobLink, JobOutcome, JobVolume, VolumeJob, VolumeRepository};
+use shoal_archive::{JOB_VERSION, JobLink, JobOutcome, JobVolume, VolumeJob, VolumeRepository, VolumeScan};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
@@ -35,7 +37,7 @@ use shoal_runtime::volume::{LocalVolumes, NodeVolume, TrashRequest};
 use shoal_store::level;
 use shoal_transfer::{ImportMessage, MAX_OPEN_IMPORTS};
 use shoal_world::clock::Clock;
-use shoal_world::task::spawn_bounded;
+use shoal_world::task::{spawn_blocking, spawn_bounded};
 
 const ACTOR: &str = "volume-jobs";
 /// The leader runs the schedule, and the API of a voter has authorized an administrator.
@@ -68,6 +70,7 @@ struct VolumeWorker {
     turn: Mutex<()>,
     /// Imports take no turn, because each stays open until all volumes are copied.
     imports: Semaphore,
+    holder: Arc<CopyHolder>,
 }
 
 /// Accepts jobs from the voters, and removes the copies that an earlier node process left.
@@ -78,7 +81,10 @@ pub fn export(
     images: Arc<PushedImages>,
 ) -> VolumeJobs {
     let imports = Semaphore::new(MAX_OPEN_IMPORTS);
-    let worker = local.map(|local| Arc::new(VolumeWorker { local, clock, turn: Mutex::default(), imports }));
+    let worker = local.map(|local| {
+        let holder = CopyHolder::new(local.clone());
+        Arc::new(VolumeWorker { local, clock, turn: Mutex::default(), imports, holder })
+    });
     if let Some(worker) = worker.clone().filter(|worker| worker.local.area_path(COPIES).exists()) {
         spawn_bounded(async move {
             let _turn = worker.turn.lock().await;
@@ -136,15 +142,19 @@ impl OpenJob {
             return Ok(());
         }
         let VolumeJobs { worker, images } = self.jobs;
+        if let (VolumeJob::Hold { repository, is_pruning }, Some(worker)) = (&job, &worker) {
+            return worker.holder.clone().serve(repository, *is_pruning, stream).await;
+        }
         let work = move |job: VolumeJob, link| async move {
             if job.is_for_images() {
                 return Box::pin(images.run(job, link)).await.map_err(|error| error.to_string());
             }
-            if worker.is_none() && matches!(job, VolumeJob::Inventory) {
-                return Ok(JobOutcome::Inventory(Vec::new()));
+            match (worker, job) {
+                (Some(worker), job) => worker.run(job, link).await.map_err(|error| error.to_string()),
+                (None, VolumeJob::Inventory) => Ok(JobOutcome::Inventory(Vec::new())),
+                (None, VolumeJob::Holdings { .. }) => Ok(JobOutcome::Holdings(None)),
+                (None, _) => Err("this node stores no volume data".into()),
             }
-            let worker = worker.ok_or("this node stores no volume data")?;
-            worker.run(job, link).await.map_err(|error| error.to_string())
         };
         serve_received_job(stream, job, work).await
     }
@@ -183,7 +193,13 @@ impl VolumeWorker {
                 Ok(JobOutcome::FitsTrash(self.local.fits_trash(&volumes).await?))
             }
             VolumeJob::RestoreImages(_) => Err("the job is not for a volume".into()),
-            VolumeJob::Import(_) => Err("an import needs its own stream".into()),
+            VolumeJob::Import(_) | VolumeJob::Hold { .. } => Err("the job needs its own stream".into()),
+            VolumeJob::Holdings { repository, expendable } => {
+                let holder = self.holder.clone();
+                let holdings = spawn_blocking(move || holder.holdings(&repository, &expendable)).await??;
+                Ok(JobOutcome::Holdings(Some(holdings)))
+            }
+            VolumeJob::Scan(volumes) => self.scan(&volumes).await.map(JobOutcome::Scanned),
             VolumeJob::ProbeDirectory(path) => import::probe(&self.local, &path).await.map(JobOutcome::Probed),
             VolumeJob::CheckImported(volume) => {
                 let path = self.local.path(&decode(&volume)?)?;
@@ -198,6 +214,18 @@ impl VolumeWorker {
                 Ok(JobOutcome::Recovered(recover::run(&self.local, &volume, entry, request).await?))
             }
         }
+    }
+
+    async fn scan(&self, volumes: &[JobVolume]) -> JobResult<VolumeScan> {
+        let mut stamps = Vec::new();
+        for volume in volumes {
+            let volume = decode(volume)?;
+            if !self.local.path(&volume)?.try_exists()? {
+                return Err("the volume's data is missing; `shoal volume restore` brings it back from a copy".into());
+            }
+            stamps.push(self.local.stamp(&volume).await?.map(|stamp| stamp.to_string()));
+        }
+        Ok(VolumeScan { stamps, frozen_for: self.local.frozen_for() })
     }
 
     fn is_busy(&self) -> bool {

@@ -53,6 +53,7 @@ use shoal_plan::cluster::removal::{DrainProgress, DrainStep};
 use shoal_plan::cluster::status::StatusReport;
 use shoal_plan::explain::Planner;
 use shoal_plan::net::tunnels::TunnelReport;
+use shoal_plan::storage::rescue::{AutomaticCopy, RescueReport, RescueRequest};
 use shoal_registry::Registry;
 use shoal_registry::authz::{Authorizer, is_administrator};
 
@@ -142,6 +143,16 @@ pub trait ClusterAdmin: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The automatic copies of volumes on the nodes that are up.
+    async fn automatic_copies(&self) -> Result<Vec<AutomaticCopy>, Status> {
+        Err(Status::no_such_path())
+    }
+
+    /// Takes one step of a rescue of volumes. 409 if it is refused.
+    async fn rescue_volumes(&self, _request: RescueRequest) -> Result<RescueReport, Status> {
+        Err(Status::no_such_path())
+    }
+
     /// The change logs of the other replicas. `None` if this node cannot query them.
     fn peer_change_logs(&self) -> Option<&dyn changes::PeerChangeLogs> {
         None
@@ -190,6 +201,8 @@ enum Ask {
     Recover,
     Backup,
     BackupBeforeRestore,
+    AutomaticCopies,
+    RescueVolumes,
     Restore(backup::RestoreStep),
     MoveActor(String),
     Leave(String),
@@ -295,6 +308,11 @@ async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result
         // Served before: they need the store.
         Ask::Backup | Ask::Restore(_) | Ask::Access(_) => Err(Status::no_such_path()),
         Ask::BackupBeforeRestore => Ok(json!(cluster.back_up_before_restore().await)),
+        Ask::AutomaticCopies => Ok(json!(cluster.automatic_copies().await?)),
+        Ask::RescueVolumes => {
+            let request: Option<RescueRequest> = read(body).await?;
+            Ok(json!(cluster.rescue_volumes(request.ok_or_else(|| Status::bad_request("the body is empty"))?).await?))
+        }
         Ask::Recovery => cluster.recovery().await,
         Ask::Recover => {
             let wanted: RecoverRequest = read(body).await?;
@@ -375,6 +393,8 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
         ("POST", ["recover"]) => Ok(Ask::Recover),
         ("GET", ["backup"]) => Ok(Ask::Backup),
         ("POST", ["backup", "before-restore"]) => Ok(Ask::BackupBeforeRestore),
+        ("GET", ["volumes", "copies"]) => Ok(Ask::AutomaticCopies),
+        ("POST", ["volumes", "rescue"]) => Ok(Ask::RescueVolumes),
         ("POST", ["restore", step @ ..]) => backup::RestoreStep::parse(step).map(Ask::Restore),
         ("POST", ["actors", actor, "move"]) => Ok(Ask::MoveActor(name(actor)?)),
         ("POST", ["members", node, "leave"]) => Ok(Ask::Leave(name(node)?)),
@@ -387,6 +407,7 @@ fn parse(method: &str, path: &str) -> Result<Ask, Status> {
             | ["members", _, "leave" | "drain" | "report" | "tunnels"]
             | ["actors", _, "move"]
             | ["tokens", _]
+            | ["volumes", "copies" | "rescue"]
             | ["authority" | "users"]
             | ["authority", "rotate" | "finish"]
             | ["users", "revoke"],

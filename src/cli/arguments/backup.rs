@@ -14,6 +14,7 @@ const BACKUP_EXAMPLES: &str = "Examples:
   shoal backup cluster.backup --recipient age1...
   shoal backup list
   shoal backup list -o json
+  shoal backup key > passphrase.txt
   shoal backup --volumes /mnt/backups --passphrase-file passphrase.txt --keep 7
   shoal backup schedule /mnt/backups --passphrase-file passphrase.txt --every 6h --keep 28
   shoal backup verify /mnt/backups --passphrase-file passphrase.txt
@@ -35,7 +36,7 @@ const RESTORE_EXAMPLES: &str = "Examples:
     override_usage = "shoal backup [OPTIONS] <FILE>\n       shoal backup --volumes [OPTIONS] <REPOSITORY>\n       \
                       shoal backup list [OPTIONS] [REPOSITORY]\n       shoal backup verify [OPTIONS] <REPOSITORY|FILE>\n       \
                       shoal backup prune --keep <COUNT> [OPTIONS] <REPOSITORY>\n       \
-                      shoal backup schedule [OPTIONS] <REPOSITORY|--off>"
+                      shoal backup schedule [OPTIONS] <REPOSITORY|--off>\n       shoal backup key [OPTIONS]"
 )]
 pub struct BackupFlags {
     /// How to reach the API
@@ -146,8 +147,13 @@ pub struct RestoreFlags {
 impl BackupFlags {
     /// Whether this is `shoal backup list`. With an encryption flag or `--plain`, the word is a file name.
     pub fn is_list(&self) -> bool {
+        self.is_word("list") || self.is_word("ls")
+    }
+
+    /// The same for any subcommand without a repository.
+    pub fn is_word(&self, word: &str) -> bool {
         let has_keys = self.plain || self.passphrase_file.is_some() || !self.recipient.is_empty();
-        !has_keys && matches!(self.file.to_str(), Some("list" | "ls"))
+        !has_keys && self.file.to_str() == Some(word)
     }
 }
 

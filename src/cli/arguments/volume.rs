@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::bucket::S3Flags;
+use crate::confirm::Confirmation;
 
 /// What to do with local volumes.
 #[derive(Debug, Subcommand)]
@@ -13,9 +14,25 @@ pub enum VolumeCommand {
     #[command(visible_alias = "ls")]
     #[command(after_help = "Examples:\n  shoal volume list -A\n  shoal volume list -A --node node1 -o json")]
     List(VolumeListFlags),
-    /// List the copies of local volumes: live, staged, snapshot, trash and backup
+    /// List the copies of local volumes: live, automatic, staged, snapshot, trash and backup
     #[command(after_help = "Examples:\n  shoal volume copies\n  shoal volume copies data-postgres-0 -n shop")]
     Copies(VolumeCopiesFlags),
+    /// Bring back the volumes and pods of a dead node on other nodes, from the automatic copies
+    #[command(
+        after_help = "Examples:\n  shoal volume rescue --node node3 --dry-run\n  shoal volume rescue --node node3"
+    )]
+    Rescue {
+        /// The node whose machine is switched off or lost
+        #[arg(long, value_name = "NODE")]
+        node: String,
+        /// Whether to ask, and the output
+        #[command(flatten)]
+        options: RescueOptions,
+    },
+    /// Bring back one claim's data from an automatic copy or a repository, and restart its pods
+    #[command(after_help = "Examples:\n  shoal volume restore data-postgres-0 -n shop\n  \
+        shoal volume restore data-postgres-0 -n shop --repository /mnt/backups --passphrase-file passphrase.txt")]
+    Restore(VolumeRestoreFlags),
     /// Replace a volume's data with a copy from the trash; the current data goes to the trash
     #[command(after_help = "Examples:\n  shoal volume recover data-postgres-0 -n shop --copy 1798761600000000")]
     Recover(VolumeRecoverFlags),
@@ -67,6 +84,43 @@ pub struct VolumeCopiesFlags {
     /// Output format
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
     pub output: Option<String>,
+}
+
+/// Flags of `shoal volume rescue` and `shoal volume restore`.
+#[derive(Debug, Args)]
+#[command(mut_arg("yes", |flag| flag.help("Do not ask for confirmation; needed without a terminal")))]
+pub struct RescueOptions {
+    /// Show the age of each copy and its new node, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Whether to ask
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
+    pub output: Option<String>,
+}
+
+/// Flags of `shoal volume restore`.
+#[derive(Debug, Args)]
+pub struct VolumeRestoreFlags {
+    /// PersistentVolumeClaim, or pv/NAME
+    pub claim: String,
+    /// The automatic copy or the backup, as `shoal volume copies` names it [default: the newest]
+    #[arg(long, value_name = "ID")]
+    pub copy: Option<String>,
+    /// Take the data from this repository instead of an automatic copy
+    #[arg(long, value_name = "REPOSITORY", requires = "passphrase_file")]
+    pub repository: Option<PathBuf>,
+    /// File whose first line is the repository's passphrase
+    #[arg(long, value_name = "FILE", requires = "repository")]
+    pub passphrase_file: Option<PathBuf>,
+    /// How to reach a bucket
+    #[command(flatten)]
+    pub s3: S3Flags,
+    /// Whether to ask, and the output
+    #[command(flatten)]
+    pub options: RescueOptions,
 }
 
 /// Flags of `shoal volume recover`.

@@ -1,11 +1,13 @@
 //! The lines of `shoal status` about backups, the manifests directories and TLS certificates.
 
+use crate::down::inventory::abbreviate;
 use shoal_kube::print::human_duration;
 use shoal_plan::cluster::automatic_backups::ReplicaBackups;
 use shoal_plan::cluster::backups::BackupStatus;
 use shoal_plan::cluster::manifests::ManifestStatus;
 use shoal_plan::cluster::status::certificates::CertificateStatus;
 use shoal_plan::cluster::status::{ImageCopies, StatusReport};
+use shoal_plan::storage::copies::report::CopyReport;
 use shoal_plan::storage::coverage::BackupCoverage;
 
 /// The most volumes, and images, that the text output names.
@@ -24,6 +26,7 @@ pub fn print(report: &StatusReport) {
     let certificates = report.certificates.as_ref().map_or_default(CertificateStatus::lines);
     for (label, lines) in [
         ("Backups", backups),
+        ("Copies", report.volume_copies.as_ref().map_or_default(copy_lines)),
         ("Volumes", volumes),
         ("Images", images),
         ("Manifests", manifests),
@@ -33,6 +36,25 @@ pub fn print(report: &StatusReport) {
             println!("{:<10}{line}", if index == 0 { label } else { "" });
         }
     }
+}
+
+/// Names the data that the loss of one disk would destroy, and that no automatic copy will protect.
+pub fn print_single_copies(report: &StatusReport) {
+    let mut single = report.volume_copies.as_ref().map_or_default(|copies| copies.single.clone());
+    if let Some(backups) = report.volume_backups.as_ref().filter(|all| all.missing + all.stale == all.volumes.len()) {
+        single.retain(|name| backups.volumes.iter().any(|one| one.claim == *name || one.volume == *name));
+    }
+    if !single.is_empty() {
+        let remedy = if report.nodes.len() > 1 { "run" } else { "join a second node, or run" };
+        println!("One copy  {}; {remedy} `shoal backup schedule`", abbreviate(&single));
+    }
+}
+
+fn copy_lines(copies: &CopyReport) -> Vec<String> {
+    let waiting = if copies.waiting > 0 { format!(", {} without one yet", copies.waiting) } else { String::new() };
+    let counts = format!("volumes with a copy on another node: {}{waiting}", copies.copied);
+    let counts = (copies.copied + copies.waiting > 0).then_some(counts);
+    counts.into_iter().chain(copies.returned.iter().take(MAX_VOLUME_LINES).cloned()).collect()
 }
 
 fn image_lines(images: &ImageCopies) -> Vec<String> {

@@ -24,6 +24,7 @@ use shoal_model::{CollectTree as _, Timestamp};
 use shoal_plan::cluster::restore::mapping;
 use shoal_plan::cluster::status::printable;
 use shoal_plan::storage::coverage::BackupIndex;
+use shoal_plan::storage::rescue::COPIES_PATH;
 use shoal_procedure::copies::NodeCopy;
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -48,6 +49,10 @@ pub(super) async fn run(session: &Session, flags: &VolumeCopiesFlags, filter: &C
     // Fails for a user who is no administrator. Otherwise every node would be reported as unreachable.
     session.get(QUORUM, JSON).await?;
     let mut sources = CopySources { index: read_backups(session, flags).await?, ..CopySources::default() };
+    match session.find(COPIES_PATH).await {
+        Ok(copies) => sources.automatic = copies.map(serde_json::from_value).transpose()?.unwrap_or_default(),
+        Err(failure) => eprintln!("warning: the automatic copies are not listed: {}", failure.message()),
+    }
     let before = session.get(VOLUMES, JSON).await?;
     let mut unreachable = BTreeMap::new();
     for (node, result) in read_inventories(session, &before).await? {

@@ -12,6 +12,7 @@ use shoal_model::{CollectTree as _, SharedSort as _};
 use shoal_plan::cluster::restore::mapping;
 use shoal_plan::storage::coverage::BackupIndex;
 use shoal_plan::storage::moves::ActiveMove;
+use shoal_plan::storage::rescue::AutomaticCopy;
 use shoal_procedure::copies::{CopyPlace, NodeCopy};
 
 /// All that is known about the data of local volumes.
@@ -20,6 +21,7 @@ pub(super) struct CopySources<'a> {
     /// By node, for the nodes that responded.
     pub inventories: BTreeMap<String, Vec<NodeCopy>>,
     pub index: BackupIndex,
+    pub automatic: Vec<AutomaticCopy>,
     /// The PersistentVolumes, by name.
     pub volumes: BTreeMap<&'a str, &'a Value>,
     /// The VolumeSnapshotContents, by their handle `NODE/ID`.
@@ -38,7 +40,7 @@ pub(super) struct ListedCopy {
     pub node: String,
     /// A path on the node, or a repository.
     pub location: String,
-    /// The name of the VolumeSnapshot, or the ID of the backup or the trash entry.
+    /// The name of the VolumeSnapshot, or the ID of the automatic copy, the backup or the trash entry.
     pub name: String,
     pub data_id: String,
     /// The instant whose data the copy has. For a live copy, the instant from which it started.
@@ -56,6 +58,17 @@ impl CopySources<'_> {
         for (node, inventory) in &self.inventories {
             copies.extend(inventory.iter().map(|copy| self.describe(node, copy)));
         }
+        copies.extend(self.automatic.iter().cloned().map(|copy| ListedCopy {
+            kind: "automatic",
+            claim: copy.claim,
+            volume: copy.volume,
+            node: copy.holder,
+            location: copy.path,
+            name: copy.id,
+            data_id: copy.data_id,
+            time: Some(copy.time.rfc3339()),
+            ..ListedCopy::default()
+        }));
         for (location, volumes) in &self.index.repositories {
             for (name, volume) in volumes {
                 copies.extend(volume.backups.iter().map(|(time, id, data_id)| ListedCopy {

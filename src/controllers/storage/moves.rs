@@ -5,11 +5,13 @@
 //! - `start`: accepts or refuses a request.
 //! - `users`, `fit`, `budgets`: the pods of the volumes, the nodes that can run them, and their PodDisruptionBudgets.
 //! - `preflight`: the same checks for a whole node, before its drain.
+//! - `rescue`: assigns the volumes of a dead node to others.
 //! - `status`: the view and the requests of clients.
 
 mod budgets;
 mod fit;
 pub mod preflight;
+pub mod rescue;
 mod start;
 pub mod status;
 mod stored;

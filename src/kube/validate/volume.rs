@@ -106,8 +106,7 @@ fn is_move_commit(old: &Field, new: &Field) -> bool {
     let [was, is] = [old, new].map(|volume| volume.get("metadata").get("annotations").entry(MOVE_RECORD).value());
     let (before, after) = (old.get("spec"), new.get("spec"));
     let (before, after) = (before.get("csi"), after.get("csi"));
-    was.is_string()
-        && was != is
+    was != is
         && before.get("driver").text() == "local.shoal.dev"
         && !differs(&before, &after, |field| field == "volumeAttributes")
         && !differs(&before.get("volumeAttributes"), &after.get("volumeAttributes"), |name| name == "node")

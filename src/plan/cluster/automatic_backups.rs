@@ -15,6 +15,8 @@ pub const DIRECTORY: &str = "automatic-backups";
 pub const KEY_FILE: &str = "backup.key";
 /// The Secret of `kube-system` with the identity that all replicas share.
 pub const KEY_SECRET: &str = "shoal-backup-key";
+/// The entry of that Secret.
+pub const KEY_ENTRY: &str = "identity";
 /// The cluster setting that turns them off.
 pub const SETTING: &str = "backup.automatic";
 /// The path at which a POST makes all replicas take one before a restore.

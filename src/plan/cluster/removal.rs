@@ -131,6 +131,9 @@ pub struct DrainProgress {
     /// The pushed images whose last reachable copy is on the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pushed_images: Vec<String>,
+    /// The volumes of other nodes whose last copy is on the node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub last_volume_copies: Vec<String>,
     /// After [`DrainStep::Volumes`]: the local volumes that are on the node or leaving it.
     pub volumes: Vec<LocalVolumeStatus>,
     /// After `Check` or `Inspect` of a live node. Older nodes drop the field.

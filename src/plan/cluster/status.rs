@@ -69,6 +69,9 @@ pub struct StatusReport {
     /// The backups of local volumes, which do not affect the verdict. `None` without such volumes, and on a worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_backups: Option<BackupCoverage>,
+    /// The automatic copies of local volumes, from the leader. `None` without such volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volume_copies: Option<crate::storage::copies::report::CopyReport>,
     /// The volumes with data that no backup saves, such as host paths. The list may be truncated.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unsaved_volumes: Vec<String>,

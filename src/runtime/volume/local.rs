@@ -9,6 +9,7 @@
 
 pub(super) mod contents;
 pub(super) mod exchange;
+pub(super) mod held;
 mod image;
 mod inventory;
 mod label;

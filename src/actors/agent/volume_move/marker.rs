@@ -41,6 +41,9 @@ pub async fn admit(
     has_volume: bool,
     object: impl FnOnce() -> Option<Object>,
 ) -> Result<(), Error> {
+    if !has_volume && local.is_fenced(volume) {
+        return Err(Error::Busy("the volume's data is being restored".to_owned()));
+    }
     let Some(file) = read(local, &volume.handle).await? else { return Ok(()) };
     match view("", object().as_ref(), Some(file.marker))?.mount_verdict(has_volume) {
         MountVerdict::Allow => Ok(()),

@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{AuthorityService, refused};
+use crate::cluster::volume_copies;
 use crate::pushed_images::copies::last_copies;
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -64,6 +65,9 @@ impl AuthorityService {
                 } else {
                     self.last_image_copies(node)?
                 };
+                if step == DrainStep::Check {
+                    progress.last_volume_copies = volume_copies::last_copies(&self.mesh, &self.store, &node.0).await?;
+                }
                 progress.volume_snapshots = self.volume_snapshots(node)?;
                 let snapshot = self.cache.snapshot();
                 for pod in snapshot.pods_on(&node.0).filter(|pod| removal::is_drained(pod)) {

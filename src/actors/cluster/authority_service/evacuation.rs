@@ -1,19 +1,18 @@
 //! The steps of a drain that check, request, report and cancel the moves of a node's local volumes.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use crate::cluster::cluster_config::ClusterConfig;
-use shoal_controllers::storage::PersistentVolumes;
+use crate::cluster::volume_copies::objects;
 use shoal_controllers::storage::moves::{preflight, status};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{NodeId, ObjectKey, Scope};
+use shoal_plan::Snapshot;
 use shoal_plan::cluster::removal::DrainObstacles;
 use shoal_plan::storage::moves::{EvacuationStep, LocalVolumeStatus};
-use shoal_plan::{Controller as _, Snapshot};
 use shoal_store::Store;
 use shoal_view::Stored as _;
 use shoal_world::task::spawn_blocking;
@@ -27,18 +26,8 @@ const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn obstacles(store: &Store, cached: &Snapshot, node: &NodeId) -> DrainObstacles {
     let store = store.clone();
     let name = node.0.clone();
-    let mut snapshot = cached.clone();
-    let check = spawn_blocking(move || {
-        // The cache lacks the resources of the volume controller if that runs on another node.
-        for selection in PersistentVolumes.follows().selections()? {
-            for record in store.list(&Scope::resource(selection.resource, None), None, None, 0).ok()?.records {
-                if snapshot.get(&record.key).is_none() {
-                    snapshot.put(Arc::new(record.object()));
-                }
-            }
-        }
-        Some(preflight::obstacles(&name, &snapshot))
-    });
+    let cached = cached.clone();
+    let check = spawn_blocking(move || Some(preflight::obstacles(&name, &objects::for_moves(&store, cached, None)?)));
     let Ok(Ok(Some(obstacles))) = timeout(PREFLIGHT_TIMEOUT, check).await else {
         tracing::warn!(%node, "failed to check the volumes and PodDisruptionBudgets before a drain");
         return DrainObstacles { incomplete: true, ..DrainObstacles::default() };

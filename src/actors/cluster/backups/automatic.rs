@@ -43,7 +43,6 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 const TAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time, a replica saves the state that it has.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
-const IDENTITY_KEY: &str = "identity";
 /// As many characters as `shoal backup list` shows of a cluster's UID.
 const CLUSTER_CHARACTERS: usize = 8;
 
@@ -208,7 +207,7 @@ impl AutomaticBackups {
             return Ok(());
         }
         let identity = blocking(directory, |directory| directory.identity(None)).await?;
-        let entries = Entries::from([(IDENTITY_KEY.to_owned(), identity)]);
+        let entries = Entries::from([(automatic_backups::KEY_ENTRY.to_owned(), identity)]);
         // The backup does not depend on it, and the next step tries again.
         if let Err(status) = self.config().create_secret(KEY_SECRET, "Opaque", &entries).await {
             tracing::debug!(error = %status.message, "failed to store the key of automatic backups");
@@ -217,7 +216,7 @@ impl AutomaticBackups {
     }
 
     fn shared_identity(&self) -> Option<String> {
-        self.config().read(id::SECRETS, KEY_SECRET).ok()??.entries.remove(IDENTITY_KEY)
+        self.config().read(id::SECRETS, KEY_SECRET).ok()??.entries.remove(automatic_backups::KEY_ENTRY)
     }
 
     /// The caller has the turn.

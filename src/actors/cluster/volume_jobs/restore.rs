@@ -4,9 +4,15 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep};
 
 use super::{JobResult, VolumeWorker, decode, repository};
-use shoal_archive::{ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, RestoreOptions, SavedContent};
+use shoal_archive::{
+    ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, RestoreOptions, SavedContent, VolumeRepository,
+};
 use shoal_model::Timestamp;
 use shoal_procedure::copies::{CopyLabel, CopyPlace, DataIdentity};
 use shoal_runtime::volume::{LocalVolumes, NodeVolume, TrashRequest};
@@ -15,6 +21,8 @@ use shoal_world::task::spawn_blocking;
 
 /// The area in which a running move keeps a file with the volume's name.
 const MOVES: &str = "moves";
+const STOP_TIMEOUT: Duration = Duration::from_mins(10);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl VolumeWorker {
     pub(super) async fn survey(&self, volumes: Vec<JobVolume>) -> JobResult<NodeSurvey> {
@@ -57,10 +65,14 @@ impl VolumeWorker {
             _ => {}
         }
         self.check_not_moving(&volume)?;
+        let _fence = if options.waits_for_pods { Some(self.wait_for_pods(&volume, link).await?) } else { None };
         if overwrite && !self.local.users(&volume).await?.is_empty() {
             return Err("a pod uses the volume; stop it before you overwrite the data".into());
         }
-        let repository = repository(job_volume, link)?;
+        let repository = match &options.held_repository {
+            Some(name) => VolumeRepository::new(Arc::new(self.holder.store(name)?), &job_volume.name, &job_volume.key)?,
+            None => repository(job_volume, link)?,
+        };
         let unrecorded = || DataIdentity { volume: volume.handle.clone(), created: Timestamp(0) };
         let data = content.data.clone().unwrap_or_else(unrecorded);
         let time = options.saved_at.unwrap_or_else(|| self.clock.now());
@@ -96,6 +108,19 @@ impl VolumeWorker {
             self.remove(&staged).await;
         }
         restored
+    }
+
+    /// Keeps new pods from the volume for as long as the result exists, and waits until the others have released it.
+    async fn wait_for_pods(&self, volume: &NodeVolume, link: &JobLink) -> JobResult<OwnedMutexGuard<()>> {
+        let fence = self.local.fence(volume).await;
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while !self.local.users(volume).await?.is_empty() {
+            if Instant::now() >= deadline || link.is_cancelled() {
+                return Err("the pods of the volume did not stop".into());
+            }
+            sleep(STOP_POLL_INTERVAL).await;
+        }
+        Ok(fence)
     }
 
     async fn stage_or_resume(&self, volume: &NodeVolume, label: &CopyLabel, disk_bytes: u64) -> JobResult<()> {

@@ -33,8 +33,8 @@ impl Rig {
         fs::create_dir(top.path().join("original")).unwrap();
         fs::write(top.path().join(ORIGINAL), "rows").unwrap();
         let local = Arc::new(LocalVolumes::new(top.path().join("volumes"), CopySettings::default()));
-        let worker =
-            VolumeWorker { local, clock: Arc::new(SystemClock), turn: Mutex::default(), imports: Semaphore::new(1) };
+        let (holder, imports) = (CopyHolder::new(local.clone()), Semaphore::new(1));
+        let worker = VolumeWorker { local, clock: Arc::new(SystemClock), turn: Mutex::default(), imports, holder };
         let requests = vec![ImportMessage::Start(ImportPass::Last), ImportMessage::Install];
         Self { top, worker, cluster_level: level::RETURNING_NODES, uid: "first", overwrite: false, requests }
     }

@@ -31,11 +31,21 @@ pub(super) struct PodFit<'s> {
 impl<'s> PodFit<'s> {
     /// Pods without a node are left out: they do not run now either.
     pub fn new(volumes: &'s [&'s Arc<Object>], pods: &[&Arc<Object>], snapshot: &Snapshot) -> Result<Self, String> {
+        Self::of(volumes, pods, snapshot, &|pod| pod.pod_node().is_some() && !pod.is_terminating())
+    }
+
+    /// Of `pods`, only those that `is_replaced` selects must fit.
+    pub fn of(
+        volumes: &'s [&'s Arc<Object>],
+        pods: &[&Arc<Object>],
+        snapshot: &Snapshot,
+        is_replaced: &dyn Fn(&Object) -> bool,
+    ) -> Result<Self, String> {
         let mut cluster = snapshot.clone();
         let mut replacements = Vec::new();
         for pod in pods {
             cluster.remove(&pod.key);
-            if pod.pod_node().is_some() && !pod.is_terminating() {
+            if is_replaced(pod) {
                 replacements.push((pod.key.clone(), replacement(pod.value().map_err(|error| error.to_string())?)));
             }
         }
@@ -162,7 +172,10 @@ pub(super) fn is_cordoned(name: &str, snapshot: &Snapshot) -> bool {
 }
 
 /// The replacement gets new generic ephemeral volumes, on whichever node it runs.
-fn replacement(mut pod: Value) -> Value {
+pub(super) fn replacement(mut pod: Value) -> Value {
+    for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "resourceVersion"] {
+        remove(&mut pod, "/metadata", field);
+    }
     remove(&mut pod, "", "status");
     remove(&mut pod, "/spec", "nodeName");
     if let Some(volumes) = pod.pointer_mut("/spec/volumes").and_then(Value::as_array_mut) {

@@ -18,9 +18,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 
+use super::held::HeldCopies;
 use super::label::{self, move_data, sync_parent};
 use super::passes::CopyPasses;
 use super::trash::{AgeFilter, TRASH_AREA, VolumeTrash};
@@ -39,7 +41,7 @@ use crate::{directory, mounts};
 use shoal_model::{CollectTree as _, Timestamp};
 use shoal_node::volume::{ENFORCE, NodeVolume, PROVISIONER};
 use shoal_procedure::copies::CopyLabel;
-use shoal_transfer::{OmittedFiles, Stamp};
+use shoal_transfer::{OmittedFiles, Stamp, TreeDigest, quiet_stamp};
 use shoal_world::task::spawn_blocking;
 
 pub(super) const STAGING: &str = "staging";
@@ -82,6 +84,9 @@ pub struct LocalVolumes {
     settings: CopySettings,
     gate: FreezeGate,
     trash: VolumeTrash,
+    held: HeldCopies,
+    /// The sum of all freezes of pods by this process.
+    frozen_for: Mutex<Duration>,
 }
 
 /// Cancels blocking work when the future that waits for it is dropped.
@@ -99,7 +104,17 @@ impl LocalVolumes {
     pub fn new(root: PathBuf, settings: CopySettings) -> Self {
         let gate = FreezeGate::default();
         let trash = VolumeTrash::new(root.join(format!(".{TRASH_AREA}")));
-        Self { root, locks: NamedLocks::default(), copy_locks: NamedLocks::default(), settings, gate, trash }
+        let (held, frozen_for) = (HeldCopies::new(root.join(".copies")), Mutex::default());
+        Self {
+            root,
+            locks: NamedLocks::default(),
+            copy_locks: NamedLocks::default(),
+            settings,
+            gate,
+            trash,
+            held,
+            frozen_for,
+        }
     }
 
     /// Whether the volume is one file instead of a directory.
@@ -170,10 +185,17 @@ impl LocalVolumes {
         &self.trash
     }
 
-    /// Releases the trash until more than `bytes` are spare, unless they would not fit anyway. Returns whether it had data.
+    /// The copies of other nodes' volumes.
+    pub fn held(&self) -> &HeldCopies {
+        &self.held
+    }
+
+    /// Releases the trash until more than `bytes` are spare, unless they would not fit anyway. If the node would still
+    /// evict pods, held copies follow. Returns whether any data was released.
     pub fn release_trash_for(&self, bytes: u64) -> io::Result<bool> {
         self.release_unfinished_for(bytes);
-        self.release_trash(bytes, true, None)
+        let released = self.release_trash(bytes, true, None);
+        Ok(self.held.release(&|| self.is_below_threshold())? | released?)
     }
 
     /// Restores the margin above the eviction threshold, but keeps the data of recent deletions.
@@ -227,6 +249,32 @@ impl LocalVolumes {
     pub async fn users(self: &Arc<Self>, volume: &NodeVolume) -> Result<BTreeSet<String>, Error> {
         let volume = volume.clone();
         self.run(move |this, _| Ok(pod_uids(&this.records(&[&volume])?))).await
+    }
+
+    /// A digest that every later write to the volume changes; `None` if it was just written.
+    pub async fn stamp(self: &Arc<Self>, volume: &NodeVolume) -> Result<Option<TreeDigest>, Error> {
+        let (path, volume) = (self.path(volume)?, volume.clone());
+        self.run(move |this, _| {
+            this.flush(&[&volume])?;
+            // Files that vanish during the scan are changes.
+            Ok(quiet_stamp(&path).ok().flatten())
+        })
+        .await
+    }
+
+    /// For how long this process has frozen pods, also for copies that then failed.
+    pub fn frozen_for(&self) -> Duration {
+        *self.frozen_for.lock()
+    }
+
+    /// Until the guard is dropped, [`Self::is_fenced`] holds.
+    pub async fn fence(&self, volume: &NodeVolume) -> OwnedMutexGuard<()> {
+        self.copy_locks.lock(&fence_name(volume)).await
+    }
+
+    /// Whether the volume's data is about to be replaced, so that no further pod may get it.
+    pub fn is_fenced(&self, volume: &NodeVolume) -> bool {
+        self.copy_locks.try_lock(&fence_name(volume)).is_none()
     }
 
     /// Copies volumes as they are at one instant. Their pods are frozen together, once, for at most 5 s.
@@ -434,10 +482,12 @@ impl LocalVolumes {
             passes.expect_frozen_writers();
         }
         let began = uptime();
-        let freeze = (!set.is_empty()).then(|| Freeze::begin(set)).transpose()?;
+        let count_freeze = || *self.frozen_for.lock() += uptime().saturating_sub(began) * u32::from(has_pods);
+        let freeze = (!set.is_empty()).then(|| Freeze::begin(set)).transpose().inspect_err(|_| count_freeze())?;
         let is_expired = || freeze.as_ref().is_some_and(Freeze::is_expired);
         let copied = self.flush_devices(volumes).and_then(|()| passes.pass(&is_expired));
         let ended = freeze.map(|freeze| freeze.end().map(|()| uptime().saturating_sub(began))).transpose();
+        count_freeze();
         drop(closed);
         // The locks delay the volume's next freeze, so that a series of snapshots leaves its pods time to run.
         if has_pods {
@@ -542,6 +592,10 @@ pub(super) fn remove_data(path: &Path) -> io::Result<()> {
 /// Locks in the order of the names, so that two callers cannot deadlock.
 fn lock_all(locks: &NamedLocks, names: BTreeSet<String>) -> Vec<OwnedMutexGuard<()>> {
     names.into_iter().map(|name| Handle::current().block_on(locks.lock(&name))).collect()
+}
+
+fn fence_name(volume: &NodeVolume) -> String {
+    format!("fenced:{}", volume.handle)
 }
 
 fn pod_uids(records: &[VolumeRecord]) -> BTreeSet<String> {

@@ -19,6 +19,11 @@ use shoal_procedure::copies::{CopyLabel, CopyPlace, NodeCopy};
 const OLD_REPLACED: &str = "replaced";
 
 impl LocalVolumes {
+    /// The volumes that have data on this node. It blocks.
+    pub fn names(&self) -> io::Result<Vec<String>> {
+        Ok(data_in(&self.root)?.iter().map(|path| label::volume_name(path).to_owned()).collect())
+    }
+
     /// Sorted by path. It takes no lock, so it can miss data that is renamed meanwhile.
     pub async fn inventory(self: &Arc<Self>) -> Result<Vec<NodeCopy>, Error> {
         self.run(|this, _| {

@@ -5,6 +5,7 @@ use crate::cluster::backups::automatic::AutomaticBackups;
 use crate::cluster::backups::{BackupMetrics, Backups};
 use crate::cluster::manifests::ManifestDirectory;
 use crate::cluster::replica_writes::ReplicaWriter;
+use crate::cluster::volume_copies::{CopyHolders, VolumeCopies};
 use crate::cluster::volume_coverage::CoverageMetrics;
 use crate::node::Core;
 use crate::node::boot::mesh_stack::MeshStack;
@@ -27,7 +28,8 @@ impl ClusterServices<'_> {
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(coverage)));
         let images = ImageCopyMetrics { store: core.registry.store().clone(), mesh: body.mesh.clone() };
         core.service.metrics.extend(|registry| registry.register_collector(Box::new(images)));
+        let holders = CopyHolders::new(writer.clone(), body.live.clone(), core.cache.clone(), self.settings.live());
         let backups = Backups { writer, live: body.live.clone(), settings: self.settings.live() };
-        manifests.into_iter().chain([backups.child(), automatic.child()]).collect()
+        manifests.into_iter().chain([backups.child(), automatic.child(), VolumeCopies::child(holders)]).collect()
     }
 }
