@@ -25,7 +25,7 @@ pub enum SubjectError {
 
 /// The resources that a diagnosis reads from the snapshot.
 pub fn sources() -> Vec<ResourceId> {
-    let others = [id::NODES, id::STORAGE_CLASSES, id::CSI_DRIVERS];
+    let others = [id::NODES, id::PERSISTENT_VOLUMES, id::STORAGE_CLASSES, id::CSI_DRIVERS];
     let all = kinds::SUBJECTS.concat().into_iter().chain(others).chain(network::SOURCES.iter().copied());
     all.chain(extension::SOURCES).collect_tree::<BTreeSet<_>>().into_iter().collect()
 }

@@ -3,8 +3,9 @@
 use serde_json::Value;
 
 use crate::checks::{Advice, Checks, advise};
-use crate::facts::{Facts, LONG_GRACE, Lookup, SHORT_GRACE, condition};
+use crate::facts::{Facts, LONG_GRACE, Lookup, SHORT_GRACE};
 use crate::kinds::reference;
+use crate::local_volume;
 use crate::wire::{ApplicationState, Defect, ObjectRef, PathLink};
 use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
@@ -80,12 +81,10 @@ pub(crate) fn check(facts: &Facts<'_>, claim: &Object, checks: &mut Checks) {
 }
 
 fn fault(facts: &Facts<'_>, claim: &Object, body: &Value) -> Option<Defect> {
-    let object = reference(&claim.key);
-    if let Some(away) = condition(body, "NodeUnavailable", "True") {
-        let message = format!("{object} is unavailable: {}", text(away, "/message"));
-        let cure = "Start the node again, or restore the volume from a backup.";
-        return Some(Defect::new(PathLink::Claim, "VolumeNodeUnavailable", object, message, cure));
+    if let Some(stranded) = local_volume::stranded(facts, claim, body) {
+        return Some(stranded);
     }
+    let object = reference(&claim.key);
     match text(body, "/status/phase") {
         "Bound" => None,
         "Lost" => {

@@ -26,7 +26,7 @@ pub(crate) fn ago(seconds: i64) -> String {
 pub(crate) fn object(source: &Value) -> Arc<Object> {
     let (kind, name) = (text(source, "/kind"), text(source, "/metadata/name"));
     let (resource, _) = kinds::all().find(|(_, known)| *known == kind).unwrap();
-    let is_cluster_scoped = kind.ends_with("Class") || matches!(kind, "Node" | "Namespace");
+    let is_cluster_scoped = kind.ends_with("Class") || matches!(kind, "Node" | "Namespace" | "PersistentVolume");
     let namespace = if is_cluster_scoped { "" } else { "default" };
     let mut body = source.clone();
     body["metadata"] =

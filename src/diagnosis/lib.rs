@@ -3,7 +3,7 @@
 //! - `wire`: the request and the response. `facts`: the input, reduced to what the caller may read.
 //! - `grouping` finds the objects of an application, `application` runs the checks, and `checks` collects the results.
 //! - `network` checks the links from the address to the port, with the counters in `traffic`.
-//! - `workload`, `pod`, `container`, `scheduling`, `claim` and `autoscaler` check the other links.
+//! - `workload`, `pod`, `container`, `scheduling`, `claim`, `local_volume` and `autoscaler` check the other links.
 //! - `extension` names the webhooks and aggregated APIs that are down, and their workloads.
 
 mod application;
@@ -17,6 +17,7 @@ mod facts;
 mod fixture;
 mod grouping;
 mod kinds;
+mod local_volume;
 mod network;
 mod pod;
 mod scheduling;

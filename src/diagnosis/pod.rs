@@ -12,7 +12,7 @@ use crate::container::{self, CONFIGURATION_ADVICE, STABLE_RUN};
 use crate::facts::{Facts, LONG_GRACE, Lookup, SHORT_GRACE, condition, is_status_ready};
 use crate::kinds::reference;
 use crate::wire::{ApplicationState, Defect, PathLink};
-use crate::{claim, scheduling};
+use crate::{claim, local_volume, scheduling};
 use shoal_kube::json::{list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -158,6 +158,9 @@ fn setup_fault(facts: &Facts<'_>, pod: &Object, body: &Value) -> Option<Defect> 
         let (link, (reason, cure)) = match (event.reason.as_str(), advise(CONFIGURATION_ADVICE, &event.message)) {
             ("FailedMount", advice) if !advice.0.is_empty() => (PathLink::Configuration, advice),
             ("FailedMount" | "FailedMapVolume" | "FailedAttachVolume", _) => {
+                if let Some(missing) = local_volume::missing_data(facts, pod, &event.message) {
+                    return (facts.age(pod) >= SHORT_GRACE).then_some(missing);
+                }
                 (PathLink::Claim, ("MountFailed", "Check the volume's source, and its driver on the node."))
             }
             ("FailedCreatePodSandBox" | "FailedPrepareDynamicResources", _) => {

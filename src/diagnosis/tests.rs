@@ -192,6 +192,48 @@ fn claim_explains_its_pending_pod() {
     expect(&[claim(conditions("NodeUnavailable", "True", "", "node b"))], "VolumeNodeUnavailable", "node b");
 }
 
+/// A StatefulSet with `pod`, whose claim is bound to a volume of `driver` on node b.
+fn database(mut pod: Value, mut claim_status: Value, driver: &str) -> Vec<Value> {
+    pod["spec"]["volumes"] = json!([{ "name": "v", "persistentVolumeClaim": { "claimName": "a" } }]);
+    claim_status["phase"] = json!("Bound");
+    let source = json!({ "driver": driver, "volumeHandle": "a", "volumeAttributes": { "node": "b" } });
+    vec![
+        owned(pod, "StatefulSet", "a"),
+        object("StatefulSet", json!({ "replicas": 1 }), json!({ "replicas": 1 })),
+        object("PersistentVolumeClaim", json!({ "volumeName": "a" }), claim_status),
+        object("PersistentVolume", json!({ "csi": source }), json!({})),
+    ]
+}
+
+#[test]
+fn volume_on_a_dead_node_names_the_rescue() {
+    const COMMAND: &str = "`shoal volume rescue --node b`";
+    let stranded = |pod| database(pod, conditions("NodeUnavailable", "True", "", ""), "local.shoal.dev");
+    expect(&stranded(unschedulable("volume node affinity conflict")), "VolumeNodeUnavailable", COMMAND);
+    let mut objects = stranded(running(100));
+    expect(&objects, "VolumeNodeUnavailable", COMMAND);
+    assert!(only(&objects, &[id::PERSISTENT_VOLUMES, id::NODES]).findings[0].cure.contains(COMMAND));
+    objects[0]["metadata"]["deletionTimestamp"] = json!(ago(60));
+    expect(&objects, "DeletionStuck,VolumeNodeUnavailable", COMMAND);
+}
+
+#[test]
+fn missing_data_of_a_local_volume_names_the_restore() {
+    const RESTORE: (&str, &str) = ("VolumeDataMissing", "`shoal volume restore a -n default`");
+    const OTHER: (&str, &str) = ("MountFailed", "its driver");
+    for (driver, reason, error, (verdict, phrase)) in [
+        ("local.shoal.dev", "FailedMount", "/data/volumes/a: No such file or directory (os error 2)", RESTORE),
+        ("local.shoal.dev", "FailedMapVolume", "/data/volumes/a.img: No such file or directory", RESTORE),
+        ("local.shoal.dev", "FailedMapVolume", "/dev/loop-control: No such file or directory", OTHER),
+        ("local.shoal.dev", "FailedMount", "/data/volumes/a: Input/output error", OTHER),
+        ("csi.example", "FailedMount", "/data/volumes/a: No such file or directory", OTHER),
+    ] {
+        let mut objects = database(waiting("ContainerCreating", ""), json!({}), driver);
+        objects.push(event("Pod", reason, &format!("SetUp failed for volume \"v\" : {error}"), 1));
+        expect(&objects, verdict, phrase);
+    }
+}
+
 #[test]
 fn autoscaler_is_broken_unless_it_is_only_paused() {
     for (reason, message, verdict) in [
