@@ -119,11 +119,13 @@ async fn restore_copies(session: &Session, mut request: RescueRequest, options: 
     if !confirm(&planned.iter().map(line).collect::<Vec<_>>(), &possible, options)? {
         return print_json(&planned, options);
     }
+    let mut from = None;
     // A copy that is made after the question must not take the place of the one that was shown.
     if let (RescueScope::Volume(_), [volume]) = (&request.scope, &*planned) {
         request.copy = volume.copy.as_ref().map(|copy| copy.id.clone()).or(request.copy);
+        from = (volume.source != volume.target).then(|| volume.source.clone());
     }
-    request.step = RescueStep::Run { id: format!("{}-{}", std::process::id(), SystemClock.now().0) };
+    request.step = RescueStep::Run { id: format!("{}-{}", std::process::id(), SystemClock.now().0), from };
     loop {
         let mut report = send(session, &request).await?;
         if report.is_final {

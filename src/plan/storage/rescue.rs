@@ -39,7 +39,9 @@ pub enum RescueStep {
     /// Changes nothing.
     Plan,
     /// Starts the rescue, or reports on it if the leader knows `id`. The client repeats it until the report is final.
-    Run { id: String },
+    ///
+    /// `from` is the node that the volume of [`RescueScope::Volume`] leaves according to the plan that the user has seen.
+    Run { id: String, from: Option<String> },
     /// Deletes the pods of a volume whose data the client replaces from a repository: at first all, then running ones.
     StopPods { is_first: bool },
     /// Assigns the volume to `target`, on which the client has installed its data, if `source` is still down.

@@ -22,7 +22,7 @@ use shoal_mesh::identity::LiveIdentity;
 use shoal_model::Timestamp;
 use shoal_plan::Snapshot;
 use shoal_plan::cluster::automatic_backups::{KEY_ENTRY, KEY_SECRET};
-use shoal_plan::storage::copies::state::{CopyState, CopyView, HeldCopy};
+use shoal_plan::storage::copies::state::{CopyState, CopyView, HeldCopy, NodeDisk};
 use shoal_plan::storage::rescue::AutomaticCopy;
 use shoal_view::ObjectCache;
 use shoal_world::task::spawn_blocking;
@@ -48,7 +48,8 @@ pub struct CopyHolders {
 
 #[derive(Default)]
 struct HolderSurvey {
-    attempted: Timestamp,
+    /// The start of the last survey that has finished.
+    finished: Option<Timestamp>,
     /// The [`NodeHoldings::backups`] of which `backups` is the content.
     listed: BTreeSet<String>,
     backups: Vec<BackupManifest>,
@@ -110,14 +111,24 @@ impl CopyHolders {
         versions.into_iter().map(|(_, saved)| saved).find(|saved| saved.content.tree.starts_with(&copy.id)).cloned()
     }
 
+    /// Whether this leader has read the repositories of all other nodes.
+    pub(super) fn knows_all_except(&self, source: &str) -> bool {
+        let is_known = |node: &str| {
+            let is_surveyed = self.surveys.lock().get(node).is_some_and(|survey| survey.finished.is_some());
+            is_surveyed && self.state.lock().disks.get(node).is_none_or(|disk| disk.problem.is_none())
+        };
+        self.cache.snapshot().nodes().all().all(|(node, _)| **node == *source || is_known(node))
+    }
+
     /// Surveys the nodes that are due. With `is_urgent`, all that have volumes or copies are.
     pub(super) async fn survey_due(&self, view: &CopyView, is_urgent: bool) {
         let homes: BTreeSet<&String> =
             view.volumes.values().flat_map(|volume| [&volume.node].into_iter().chain(&volume.rescued_from)).collect();
         let is_due = |node: &String| {
-            let Some(attempted) = self.surveys.lock().get(node).map(|survey| survey.attempted) else { return true };
-            let age = view.now.since(attempted).max(attempted.since(view.now));
-            let is_holder = self.state.lock().disks.get(node).is_some_and(|disk| !disk.copies.is_empty());
+            let Some(last) = self.surveys.lock().get(node).and_then(|survey| survey.finished) else { return true };
+            let age = view.now.since(last).max(last.since(view.now));
+            let may_hold = |disk: &NodeDisk| !disk.copies.is_empty() || disk.problem.is_some();
+            let is_holder = self.state.lock().disks.get(node).is_some_and(may_hold);
             if is_holder || homes.contains(node) {
                 return is_urgent || age >= SURVEY_INTERVAL;
             }
@@ -139,13 +150,16 @@ impl CopyHolders {
             Ok(Ok(JobOutcome::Holdings(holdings))) => holdings,
             outcome => return tracing::debug!(node, ?outcome, "failed to survey the volume data of a node"),
         };
-        let is_listed = {
-            let mut surveys = self.surveys.lock();
-            let survey = surveys.entry(node.to_owned()).or_default();
-            survey.attempted = view.now;
-            holdings.as_ref().is_some_and(|holdings| holdings.backups == survey.listed)
-        };
-        let Some(holdings) = holdings else { return drop(self.state.lock().disks.remove(node)) };
+        match holdings {
+            Some(holdings) => self.record(node, holdings, view, is_own_task).await,
+            None => drop(self.state.lock().disks.remove(node)),
+        }
+        // Until here, an urgent survey must not take the node for one without copies.
+        self.surveys.lock().entry(node.to_owned()).or_default().finished = Some(view.now);
+    }
+
+    async fn record(&self, node: &str, holdings: NodeHoldings, view: &CopyView, is_own_task: bool) {
+        let is_listed = self.surveys.lock().entry(node.to_owned()).or_default().listed == holdings.backups;
         let is_busy = !is_own_task && self.state.lock().running.keys().any(|task| task.holder() == node);
         let problem = if is_listed || is_busy { None } else { Box::pin(self.list(node, &holdings)).await.err() };
         let surveys = self.surveys.lock();

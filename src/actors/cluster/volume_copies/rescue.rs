@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::holders::CopyHolders;
 use crate::cluster::backups::volumes::blocking;
@@ -28,6 +28,9 @@ use shoal_world::task::spawn_bounded;
 
 /// The node has fenced the volume by then, so that the replacements of its pods wait.
 const STOP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a new leader waits for the nodes that may have a copy. With a survey, it is less than the API waits.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(6);
+const SURVEY_INTERVAL: Duration = Duration::from_millis(250);
 /// Only an administrator can start a rescue, which then replaces pods with the same permissions.
 const USER: &str = "system:volume-rescue";
 const VOLUME_CONTROLLER: &str = "persistentvolume-controller";
@@ -56,7 +59,7 @@ impl Rescues {
         let done = RescueReport { volumes: Vec::new(), is_final: true };
         match (&request.step, &request.scope) {
             (RescueStep::Plan, _) => Ok(RescueReport { volumes: plan(holders, &request).await?.concat(), ..done }),
-            (RescueStep::Run { id }, _) => self.start(holders, id, &request)?.report.lock().clone(),
+            (RescueStep::Run { id, .. }, _) => self.start(holders, id, &request)?.report.lock().clone(),
             (RescueStep::StopPods { is_first }, RescueScope::Volume(name)) => {
                 stop_pods(holders, name, *is_first).await.map(|()| done)
             }
@@ -100,6 +103,20 @@ impl Rescue {
 
     async fn run(&self, holders: &CopyHolders) -> Result<(), String> {
         let groups = plan(holders, &self.request).await?;
+        // A restore in place, which the user has not confirmed, would replace data that is newer than the copy.
+        if let RescueStep::Run { from: Some(from), .. } = &self.request.step
+            && let Some(volume) = groups
+                .iter()
+                .flatten()
+                .find(|one| one.source != *from || (one.source == one.target && one.error.is_none()))
+        {
+            let live = holders.view().and_then(|mut view| view.volumes.remove(&volume.volume));
+            return match live.and_then(|live| live.rescued_from) {
+                // An earlier leader has assigned it.
+                Some(node) if node == *from => release_pods(holders, from).await,
+                _ => Err(format!("the volume is now on node {}, which has newer data", volume.source)),
+            };
+        }
         *self.report.lock() = Ok(RescueReport { volumes: groups.concat(), is_final: false });
         let runs: Vec<_> = groups.iter().map(|group| self.run_group(holders, group)).collect();
         futures::stream::iter(runs).buffer_unordered(MAX_PARALLEL_NODES).count().await;
@@ -136,7 +153,20 @@ impl Rescue {
     }
 }
 
+/// A node that is starting, as the leader itself may be, does not report its copies yet.
 async fn plan(holders: &CopyHolders, request: &RescueRequest) -> Result<Vec<Vec<RescuedVolume>>, String> {
+    let deadline = Instant::now() + SURVEY_TIMEOUT;
+    loop {
+        let groups = plan_once(holders, request).await?;
+        let may_have_copy = |volume: &RescuedVolume| volume.copy.is_none() && !holders.knows_all_except(&volume.source);
+        if Instant::now() >= deadline || !groups.iter().flatten().any(may_have_copy) {
+            return Ok(groups);
+        }
+        sleep(SURVEY_INTERVAL).await;
+    }
+}
+
+async fn plan_once(holders: &CopyHolders, request: &RescueRequest) -> Result<Vec<Vec<RescuedVolume>>, String> {
     let snapshot = snapshot(holders).await?;
     if holders.writer.store().get(&restore::mark_key()).is_some() {
         return Err("a restore is in progress; finish or abandon it first".into());
