@@ -10,6 +10,7 @@ import { formatDuration, formatTime, Notice, Table, type Task } from "../ui";
 import { FILE_RECORD, parseBackupFiles, parseSavedVolumes, parseSchedule, type RecordPlace } from "./backups";
 import { REPOSITORY_RECORD, type SavedVolume, type ScheduleState, VOLUME_INDEX } from "./backups";
 import type { BackupCoverage, BackupFile, ClusterStatus, UncoveredVolume } from "./status";
+import { VolumeCopies } from "./VolumeCopies";
 
 const SCHEDULE_COMMAND = "shoal backup schedule /mnt/backups --passphrase-file passphrase.txt --every 6h --keep 28";
 const DOWNLOAD_TIMEOUT_MS = 10 * 60_000;
@@ -103,6 +104,7 @@ export function BackupsTab({ status }: { status: ClusterStatus }): VNode {
   return (
     <>
       {status.restoring && <Notice health="progressing">A restore is in progress, so scheduled backups wait.</Notice>}
+      <VolumeCopies status={status} />
       <Card title="Schedule for the repository">
         <Async value={repositoryList}>
           {() => schedule(repositoryRecord, "Objects and volume data") ?? <RepositorySetup />}
@@ -171,7 +173,7 @@ function Coverage({ coverage }: { coverage: BackupCoverage }): VNode {
         />
         {uncovered > 0 && (
           <>
-            <Notice health="degraded">These volumes have no recent backup. Local volumes are not replicated.</Notice>
+            <Notice health="degraded">These volumes have no recent backup in a repository.</Notice>
             <Table label="Unprotected volumes" columns={VOLUME_COLUMNS} rows={volumes} />
           </>
         )}

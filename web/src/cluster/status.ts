@@ -85,6 +85,20 @@ export interface BackupCoverage {
   volumes: UncoveredVolume[];
 }
 
+/** `CopyReport` of src/plan/storage/copies/report.rs. Each list has at most 100 entries. */
+export interface CopyReport {
+  copied: number;
+  waiting: number;
+  /** The claims that have no copy because there is no other disk, or because copies are off. */
+  single: string[];
+  /** Why a volume has no recent copy, by volume. */
+  problems: Record<string, string>;
+  /** The claims that can be rescued, by the node that is down. */
+  stranded: Record<string, string[]>;
+  /** Describes each rescued volume whose former node has returned. */
+  returned: string[];
+}
+
 /** `StatusReport` of src/plan/cluster/status.rs. */
 export interface ClusterStatus {
   /** `reasons` has one sentence for each problem, the most severe first. */
@@ -112,6 +126,8 @@ export interface ClusterStatus {
   backups: BackupStatus | null;
   /** Absent if the cluster has no local volumes. */
   volumeBackups?: BackupCoverage;
+  /** Absent if the cluster has no local volumes, or if the leader does not respond. */
+  volumeCopies?: CopyReport;
   /** The automatic backups of each replica that responds, oldest first. */
   automaticBackups?: { node: string; files: BackupFile[]; problem: string | null }[];
   /** Describes the volumes with data that no backup saves. */
