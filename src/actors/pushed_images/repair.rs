@@ -96,7 +96,7 @@ async fn keep_repairing(images: &PushedImages) {
 async fn repair_due(images: &PushedImages, catalogs: &[StoredCatalog], rounds: &mut BTreeMap<ImageOwner, RepairRound>) {
     let live = images.candidates();
     let dead = images.cache.snapshot().nodes().declared().count();
-    for StoredCatalog { revision, catalog } in catalogs {
+    for StoredCatalog { revision, catalog, .. } in catalogs {
         let inputs = (*revision, live.len(), dead);
         let last = rounds.get(&catalog.owner);
         let lacks_copy = |image: &PushedImage| live_copies(image, &|node| live.iter().any(|one| one == node)) < COPIES;

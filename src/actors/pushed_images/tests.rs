@@ -294,6 +294,30 @@ async fn image_is_private_to_its_namespace_unless_shared() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn images_return_with_their_namespace_after_a_push_to_its_successor() {
+    let cluster = Cluster::start(&[0]).await;
+    let store = &cluster.nodes[0].store;
+    let first = cluster.push(&["1"]).await.unwrap();
+    // An older release stores the catalog under the name alone.
+    let record = store.get(&store.keys(&super::record::scope(), "")[0].0).unwrap();
+    let action = encode(&record.key.resource, &serde_json::from_slice(&record.value).unwrap()).unwrap().into_action();
+    let old_key = ObjectKey { name: "a".into(), ..record.key.clone() };
+    for (key, action) in [(record.key.clone(), shoal_store::OpAction::Delete), (old_key, action)] {
+        store.commit(Txn::one(Op { key, expect: Expect::Any, action }, 0)).await.unwrap();
+    }
+    let mut pushed = vec![("a", first)];
+    for uid in ["second", "third"] {
+        cluster.put(id::NAMESPACES, json!({ "metadata": { "name": "a", "uid": uid } })).await;
+        assert_eq!(cluster.resolve("a", APP).await, None);
+        pushed.push((uid, cluster.push(&[uid]).await.unwrap()));
+    }
+    for (uid, response) in pushed {
+        cluster.put(id::NAMESPACES, json!({ "metadata": { "name": "a", "uid": uid } })).await;
+        assert_eq!(response["digest"], cluster.resolve("a", APP).await.unwrap().image.manifest.digest, "{uid}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn worker_gets_only_the_blobs_of_its_pods() {
     let cluster = Cluster::start(&[0, 0, 0]).await;
     cluster.push(&["1"]).await.unwrap();
