@@ -25,11 +25,8 @@ use shoal_kube::json::{at, list, set, text};
 use shoal_kube::resource::id;
 use shoal_model::{CollectTree as _, ObjectKey};
 use shoal_plan::cluster::restore::mapping::{NodeMapping, node_of};
-use shoal_plan::storage::{PROVISIONED_BY, SELECTED_NODE, VOLUME_PROTECTION, local, moves};
+use shoal_plan::storage::{PROVISIONED_BY, SELECTED_NODE, VOLUME_PROTECTION, local, moves, shared};
 
-/// The words that identify the CSI driver of a network file system, as in `nfs.csi.k8s.io`.
-const NETWORK_DRIVER_WORDS: [&str; 11] =
-    ["nfs", "smb", "cifs", "efs", "file", "filestore", "s3", "blob", "gcsfuse", "juicefs", "rclone"];
 const CLAIM_PROVISIONERS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 /// A node's limit for the name of a volume's directory.
@@ -85,8 +82,7 @@ fn classify(
     let is_bound = objects.get(&claim).is_some_and(|claim| text(claim, "/metadata/uid") == claim_uid);
     let path = at(&volume, "/spec/hostPath/path").as_str().or(at(&volume, "/spec/local/path").as_str());
     let is_directory = matches!(text(&volume, "/spec/hostPath/type"), "" | "Directory" | "DirectoryOrCreate");
-    let driver = text(&volume, "/spec/csi/driver");
-    if at(&volume, "/spec/nfs").is_object() || is_network_driver(driver) {
+    if shared::is_shared(&volume) {
         report.translated(key, "the data stays on its server; the reclaim policy in Shoal is Retain");
         if text(&volume, "/spec/persistentVolumeReclaimPolicy") != "Retain" {
             report.warning(key, "deleting the claim on the source deletes the shared data; set Retain there first");
@@ -121,10 +117,6 @@ fn classify(
     }
     objects.insert(key.clone(), retain_in_place(context, volume));
     None
-}
-
-fn is_network_driver(driver: &str) -> bool {
-    driver.split(['.', '-', '/']).any(|word| NETWORK_DRIVER_WORDS.contains(&word))
 }
 
 /// Keeps the volume's source, and prevents Shoal from deleting data that the old cluster also refers to.

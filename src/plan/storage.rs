@@ -16,6 +16,7 @@ mod names;
 pub mod nfs;
 pub mod node_volume;
 pub mod rescue;
+pub mod shared;
 pub mod volume_snapshot;
 
 use std::sync::Arc;

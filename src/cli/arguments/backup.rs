@@ -132,6 +132,9 @@ pub struct RestoreFlags {
     /// Restore the backup of an encrypted cluster even if this cluster does not encrypt pod traffic
     #[arg(long, conflicts_with = "abandon")]
     pub accept_plain_text: bool,
+    /// Confirm that the cluster of the backup is gone, and use its NFS and other shared volumes [default: put them on hold]
+    #[arg(long, conflicts_with = "abandon")]
+    pub take_over_shared_volumes: bool,
     /// Give up an interrupted restore: controllers resume on the objects as they are
     #[arg(long, conflicts_with_all = ["file", "dry_run", "keys", "output", "backup", "map_node", "overwrite_volumes"])]
     #[arg(conflicts_with_all = ["newest_volumes", "accept_data_loss"])]

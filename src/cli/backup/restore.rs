@@ -19,6 +19,7 @@ use super::survey::find_in_trash;
 use super::versions::ChosenBackup;
 use super::volumes::{VolumeRestore, map_nodes};
 use super::{about, automatic, beside, fetch, keys_to_read};
+use crate::actors::QUORUM;
 use crate::arguments::backup::RestoreFlags;
 use crate::client::{self, JSON, Session, escape};
 use crate::config::require_encryption;
@@ -36,11 +37,14 @@ use shoal_registry::backup::restore::{RestoreId, RestoreStarted};
 use shoal_registry::backup::{Batch, RestoreWrite, Restored};
 use shoal_store::backup::encryption::{BackupBytes, BackupKeys};
 use shoal_store::backup::{BackupReader, Head, verify};
+use shoal_store::level;
 
 pub const RESTORE: &str = "/shoal/v1/restore";
 /// Maximum time that a batch waits for the pods that it replaces to terminate.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_mins(1);
 const REPLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const FOREIGN_NOTE: &str =
+    "note: the backup is from another cluster; certificates and tokens that it issued are not valid here";
 
 /// Runs `shoal restore`.
 pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
@@ -64,10 +68,9 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         let scratch = scratch_path(path, chosen.is_some());
         // This also proves that the scratch file can be written before any controller is paused.
         let (current_head, mut current) = fetch_current(&session, &scratch).await?;
-        if current_head.cluster != head.cluster {
-            eprintln!(
-                "note: the backup is from another cluster; certificates and tokens that it issued are not valid here"
-            );
+        let is_foreign = current_head.cluster != head.cluster;
+        if is_foreign {
+            eprintln!("{FOREIGN_NOTE}");
         }
         let hosts = ApiHosts::new(&session);
         let repository = chosen.as_ref().map(|chosen| chosen.repository.clone());
@@ -75,6 +78,9 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         let mut volumes = chosen.map(|chosen| VolumeRestore::new(&hosts, chosen));
         let (mapping, notes) =
             place_volumes(flags, &hosts, volumes.as_mut(), &mut images, &mut backup, &mut current).await?;
+        if is_foreign && make_plan(namespace, &mut backup, &mut current, &mapping)?.has_holds {
+            check_holds_apply(&session).await?;
+        }
         // The plan for a namespace may be rejected, and that must happen before anything is paused.
         if flags.dry_run || flags.confirmation.is_needed() || namespace.is_some() {
             let preview = RestoreReport::of(&make_plan(namespace, &mut backup, &mut current, &mapping)?);
@@ -100,6 +106,18 @@ pub fn restore(flags: &RestoreFlags) -> Result<ExitCode, Failure> {
         }
         report.with_volumes(outcomes, &notes).print(flags, &head)
     })
+}
+
+/// Older nodes would mount a shared volume that is on hold.
+async fn check_holds_apply(session: &Session) -> Result<(), Failure> {
+    let quorum = session.find(QUORUM).await?.unwrap_or_default();
+    if quorum.pointer("/featureLevel/cluster").and_then(Value::as_u64) >= Some(level::CLOSED_DEFAULTS.into()) {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "nothing was restored, because this cluster would write to the shared volumes of the backup's cluster; upgrade \
+         it and run `shoal upgrade --finalize`, or pass --take-over-shared-volumes if the other cluster is gone",
+    ))
 }
 
 /// Makes sure that the workloads of an encrypted cluster do not start in plain text.
@@ -163,6 +181,7 @@ async fn place_volumes(
     let saved = VolumeInventory::read(backup)?;
     let current = VolumeInventory::read(current)?;
     let mut mapping = map_nodes(flags, &saved, &current)?;
+    mapping.takes_over_shared = flags.take_over_shared_volumes;
     let mut notes = images.plan(flags, &saved, &current);
     if let Some(volumes) = volumes {
         notes.extend(volumes.plan(flags, &saved, &current, &mut mapping).await?);

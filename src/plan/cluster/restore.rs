@@ -4,6 +4,7 @@
 //! volume deletion and the sweep of pods pause while it exists. `order` sorts the writes; `pods` has the rules for pods.
 //! `scope` limits a restore and its pause to one namespace; `namespace` adapts that namespace's objects to the cluster.
 //! `mapping` ties volumes to nodes, and `placement` chooses nodes for the volumes whose data is restored.
+//! `shared` keeps the restored cluster away from the NFS directories of the original.
 
 pub mod mapping;
 pub mod namespace;
@@ -11,6 +12,7 @@ pub mod order;
 pub mod placement;
 pub mod pods;
 pub mod scope;
+pub mod shared;
 pub mod snapshots;
 
 use serde_json::Value;

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Volume;
 
 use crate::owner;
 use crate::storage::node_volume::{self, NodeVolume};
-use crate::storage::{ClaimFacts, VolumeFacts, claim_name, local};
+use crate::storage::{ClaimFacts, VolumeFacts, claim_name, local, shared};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
@@ -18,6 +18,9 @@ pub fn source(
     volume: &Volume,
     get: &dyn Fn(&ObjectKey) -> Option<Object>,
 ) -> Result<Option<NodeVolume>, String> {
+    if volume.nfs.as_ref().is_some_and(|nfs| nfs.read_only != Some(true)) {
+        get(&ObjectKey::new(id::NAMESPACES, "", &pod.key.namespace)).iter().try_for_each(shared::check_not_held)?;
+    }
     let Some(name) = claim_name(&pod.key.name, volume) else { return inline(pod, volume) };
     let get = |key: ObjectKey| get(&key).ok_or_else(|| format!("{key} not found"));
     let claim = get(ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, &pod.key.namespace, &name))?;
@@ -31,6 +34,7 @@ pub fn source(
     if !facts.reaches(&get(ObjectKey::new(id::NODES, "", pod.pod_node().unwrap_or_default()))?) {
         return Err(format!("this node does not match the node affinity of volume {}", stored.key.name));
     }
+    shared::check_not_held(&stored)?;
     let volume = node_volume::of_persistent(&stored)?;
     if volume.driver == local::PROVISIONER && facts.home.as_deref() != pod.pod_node() {
         return Err(format!("volume {} is on another node", stored.key.name));

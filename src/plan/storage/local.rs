@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
 
-use super::{ClaimRef, DEFAULT_CLASS, PROVISIONED_BY, VolumeFacts, nfs};
+use super::{ClaimRef, DEFAULT_CLASS, PROVISIONED_BY, VolumeFacts, nfs, shared};
 use crate::select;
 use crate::write::annotate;
 use crate::{Command, write};
@@ -45,12 +45,14 @@ impl VolumeTask {
     pub fn pending(volume: &Object) -> Option<Self> {
         let facts = VolumeFacts::of(volume).ok()?;
         match state(volume) {
+            _ if shared::is_held(volume) => None,
             None | Some(PROVISIONED | POPULATING)
                 if facts.phase == "Released" && facts.reclaim == "Delete" && facts.claim.is_some() =>
             {
                 Some(Self::Delete)
             }
             None => Some(Self::Provision),
+            Some(POPULATING) if nfs::owns(volume) => Some(Self::Provision),
             Some(_) => None,
         }
     }

@@ -23,11 +23,15 @@ use shoal_plan::cluster::restore::namespace::{NamespaceError, NamespaceObjects, 
 use shoal_plan::cluster::restore::order::{Dependencies, Stage};
 use shoal_plan::cluster::restore::pods::{self, PodChange};
 use shoal_plan::cluster::restore::scope::is_allocation;
+use shoal_plan::cluster::restore::shared::SharedVolumes;
 use shoal_plan::cluster::restore::snapshots::{KeptSnapshots, is_snapshot_api};
 use shoal_plan::cluster::restore::{is_builtin_address, is_settings, keeps_service_range, may_touch, same};
 use shoal_plan::cluster::settings;
 use shoal_procedure::image_catalog;
 use shoal_store::backup::{Error, Object};
+
+const HOLD_NOTE: &str = "NFS and other shared volumes are put on hold, because the cluster of the backup may still use \
+    them: their pods do not start. If that cluster is gone, restore with --take-over-shared-volumes";
 
 /// How many objects a restore changes and leaves.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -80,6 +84,8 @@ pub struct RestorePlan {
     pub left_out: Vec<String>,
     /// Deviations from the backup.
     pub notes: Vec<String>,
+    /// Whether a volume on a file server is on hold after the restore.
+    pub has_holds: bool,
     /// Whether the plan has the objects to write, which may differ from those in the backup.
     holds_objects: bool,
     /// Each stage is in key order.
@@ -94,6 +100,7 @@ struct Context {
     nodes: BTreeMap<String, DecodedObject>,
     mapping: NodeMapping,
     snapshots: KeptSnapshots,
+    shared: SharedVolumes,
 }
 
 impl RestorePlan {
@@ -114,7 +121,7 @@ impl RestorePlan {
         current: &mut (impl Read + Seek),
         mapping: &NodeMapping,
     ) -> Result<Self, Error> {
-        let context = Context { mapping: mapping.clone(), ..Context::read(backup, current)? };
+        let context = Context::new(backup, current, mapping)?.read(backup, current)?;
         let mut plan = Self::default();
         if let Some(saved) = keys::find_missing(reopen(&mut *backup)?, reopen(&mut *current)?)? {
             plan.notes.push("the backup's ServiceAccount signing keys are added to the cluster's keys".to_owned());
@@ -150,11 +157,13 @@ impl RestorePlan {
     ) -> Result<Self, PlanError> {
         let adapted = read_namespace(namespace, backup)?.adapt(read_namespace(namespace, current)?)?;
         // Without nodes no pod is adoptable: the store was not lost, so the containers of a missing pod are gone.
-        let mut context = Context { mapping: mapping.clone(), ..Context::default() };
+        let mut context = Context::new(backup, current, mapping)?;
         for (key, object) in &adapted.wanted {
             context.saved.add(key, object);
             context.snapshots.add_saved(key);
+            context.shared.saved.add(key, object);
         }
+        adapted.current.iter().for_each(|(key, object)| context.shared.current.add(key, object));
         context.current_uids.extend(adapted.current.values().map(|object| text(object, "/metadata/uid").to_owned()));
         context.saved.resolve();
         let mut plan =
@@ -192,10 +201,7 @@ impl RestorePlan {
         if is_snapshot_api(&key) && self.keep_snapshot(context, &key, saved, current) {
             return;
         }
-        let relocated = saved.filter(|_| key.is(id::PERSISTENT_VOLUMES)).and_then(|saved| {
-            let volume = context.mapping.adapt(&parse(saved), current.map(parse).as_ref())?;
-            Some(Object { key: key.clone(), value: volume.to_string().into() })
-        });
+        let relocated = saved.filter(|_| is_adapted(&key)).and_then(|saved| self.place(context, saved, current));
         let adapted = relocated.or_else(|| self.keep_encryption(saved.filter(|_| is_settings(&key))?, current));
         match (adapted.as_ref().or(saved), current) {
             (Some(saved), Some(current)) if saved.value == current.value => self.totals.same += 1,
@@ -225,6 +231,17 @@ impl RestorePlan {
                 }
             }
         }
+    }
+
+    /// A PersistentVolume or a Namespace with its node and its hold, if those differ from the backup's.
+    fn place(&mut self, context: &Context, saved: &Object, current: Option<&Object>) -> Option<Object> {
+        let (original, current) = (parse(saved), current.map(parse));
+        let mut object = context.mapping.adapt(&original, current.as_ref()).unwrap_or_else(|| original.clone());
+        if context.shared.adapt(&saved.key, &mut object, current.as_ref()) && !self.has_holds {
+            self.has_holds = true;
+            self.notes.insert(0, HOLD_NOTE.to_owned());
+        }
+        (object != original).then(|| Object { key: saved.key.clone(), value: object.to_string().into() })
     }
 
     /// The cluster settings as the server restores them, if they differ from those of the backup.
@@ -294,7 +311,7 @@ impl RestorePlan {
             true if is_allocation(&key) => Stage::Write(0),
             _ => context.saved.stage(text(saved, "/metadata/uid")),
         };
-        let planned = if self.holds_objects || key.is(id::PERSISTENT_VOLUMES) {
+        let planned = if self.holds_objects || is_adapted(&key) {
             Planned::Write(RestoreWrite { key, value: Some(object.value.clone()) })
         } else {
             Planned::Copy(key)
@@ -319,11 +336,23 @@ impl RestorePlan {
 }
 
 impl Context {
-    fn read(backup: &mut (impl Read + Seek), current: &mut (impl Read + Seek)) -> Result<Self, Error> {
-        let mut context = Self::default();
+    fn new(
+        backup: &mut (impl Read + Seek),
+        current: &mut (impl Read + Seek),
+        mapping: &NodeMapping,
+    ) -> Result<Self, Error> {
+        let is_foreign = reopen(backup)?.head().cluster != reopen(current)?.head().cluster;
+        let shared = SharedVolumes { is_foreign, takes_over: mapping.takes_over_shared, ..SharedVolumes::default() };
+        Ok(Self { mapping: mapping.clone(), shared, ..Self::default() })
+    }
+
+    fn read(self, backup: &mut (impl Read + Seek), current: &mut (impl Read + Seek)) -> Result<Self, Error> {
+        let mut context = self;
         let mut reader = reopen(backup)?;
         while let Some(object) = reader.next_object()? {
-            context.saved.add(&object.key, &parse(&object));
+            let saved = parse(&object);
+            context.saved.add(&object.key, &saved);
+            context.shared.saved.add(&object.key, &saved);
             context.snapshots.add_saved(&object.key);
         }
         context.saved.resolve();
@@ -331,6 +360,9 @@ impl Context {
         while let Some(object) = reader.next_object()? {
             let object = DecodedObject::read(object.key, Revision(0), object.value);
             context.current_uids.insert(object.uid().to_owned());
+            if object.mentions("\"nfs\"") {
+                context.shared.current.add(&object.key, &object.value().unwrap_or_default());
+            }
             context.snapshots.add_current(&object.key, object.uid());
             if object.key.is(id::NODES) {
                 context.nodes.insert(object.key.name.to_string(), object);
@@ -357,6 +389,11 @@ fn read_namespace(namespace: &str, source: &mut (impl Read + Seek)) -> Result<Na
         objects.add(object.key.clone(), || parse(&object));
     }
     Ok(objects)
+}
+
+/// Whether the restore may write another version of an object than that of the backup.
+fn is_adapted(key: &ObjectKey) -> bool {
+    key.is(id::PERSISTENT_VOLUMES) || key.is(id::NAMESPACES)
 }
 
 /// An object that is not JSON is null here. The server leaves it out and reports it.

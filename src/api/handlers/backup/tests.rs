@@ -10,6 +10,8 @@ use shoal_kube::resource::id;
 use shoal_model::ObjectKey;
 use shoal_plan::Command;
 use shoal_plan::cluster::restore::mark_key;
+use shoal_plan::pod::claims;
+use shoal_plan::storage::local::VolumeTask;
 use shoal_registry::Caller;
 use shoal_registry::backup::plan::{BATCH_WRITES, RestorePlan};
 use shoal_registry::backup::restore::{
@@ -18,6 +20,7 @@ use shoal_registry::backup::restore::{
 use shoal_registry::backup::{Batch, RestoreWrite};
 use shoal_registry::identity::Identity;
 use shoal_store::backup::{Head, chunks};
+use shoal_view::Stored as _;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -260,5 +263,33 @@ async fn import_neither_deletes_nor_displaces_an_object() {
         let key = ObjectKey::new(id::CONFIG_MAPS, "default", "a");
         let batch = Batch(vec![RestoreWrite { key, value: object.map(|object| object.to_string().into()) }]);
         assert_eq!(apply(registry, &admin(), run, &batch).await.err().map(|status| status.code), expected);
+    }
+}
+
+#[tokio::test]
+async fn restore_from_another_cluster_keeps_its_nfs_directories_unchanged() {
+    let nfs = json!({ "server": "nas", "path": "/export/a-v" });
+    let spec = json!({
+        "capacity": { "storage": "1Gi" }, "accessModes": ["ReadWriteMany"], "nfs": nfs,
+        "persistentVolumeReclaimPolicy": "Delete",
+    });
+    let volume = json!({ "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": "v" }, "spec": spec });
+    let mut writer = pod("writer");
+    writer["spec"]["volumes"] = json!([{ "name": "data", "nfs": nfs }]);
+    let (original, rehearsal) = (TestApi::start().await, TestApi::start_with_seed(2).await);
+    original.ok("POST", "/api/v1/persistentvolumes", volume).await;
+    original.ok("POST", PODS, writer).await;
+    let store = original.service.registry.store().clone();
+    let head = Head { cluster: "other".into(), revision: store.revision().0, time: "t".into(), release: "r".into() };
+    restore(&rehearsal, &chunks(store, &head).try_collect::<Vec<_>>().await.unwrap().concat()).await;
+
+    for (api, is_held) in [(original, false), (rehearsal, true)] {
+        let get = |key: &ObjectKey| Some(api.service.registry.store().get(key)?.object());
+        let volume = get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", "v")).unwrap();
+        assert_eq!(volume.value().unwrap()["spec"]["persistentVolumeReclaimPolicy"] == "Retain", is_held);
+        assert_eq!(VolumeTask::pending(&volume).is_none(), is_held);
+        let writer = get(&ObjectKey::new(id::PODS, "default", "writer")).unwrap();
+        let inline = serde_json::from_value(json!({ "name": "data", "nfs": nfs })).unwrap();
+        assert_eq!(claims::source(&writer, &inline, &get).is_err(), is_held);
     }
 }

@@ -22,6 +22,8 @@ pub struct NodeMapping {
     pub renamed: BTreeMap<String, String>,
     /// The nodes that receive data, by the name of the PersistentVolume.
     pub placed: BTreeMap<String, String>,
+    /// Whether the cluster of the backup is gone, so that its volumes on file servers are not put on hold.
+    pub takes_over_shared: bool,
 }
 
 impl NodeMapping {
@@ -131,8 +133,9 @@ mod tests {
             (None, "old=new", "", "new"),
             (None, "", "v=other", "other"),
         ] {
+            let members = ["member".into()].into();
             let mapping =
-                NodeMapping { members: ["member".into()].into(), renamed: pairs(renamed), placed: pairs(placed) };
+                NodeMapping { members, renamed: pairs(renamed), placed: pairs(placed), ..NodeMapping::default() };
             let saved = volume("old", json!({}));
             let adapted = mapping.adapt(&saved, current.map(|node| volume(node, json!({}))).as_ref());
             assert_eq!(adapted.unwrap_or(saved), volume(expected, json!({})), "{current:?} {renamed} {placed}");
