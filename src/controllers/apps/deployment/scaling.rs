@@ -35,7 +35,8 @@ impl Rollout<'_> {
     fn active_or_latest(&self) -> Option<usize> {
         let active: Vec<usize> = self.active().collect();
         match active.as_slice() {
-            [] => self.new.or(self.sets.len().checked_sub(1)),
+            // Kubernetes takes the set that was created last, but an undo creates them in any order.
+            [] => self.new.or_else(|| (0..self.sets.len()).max_by_key(|at| self.sets.get(*at).map(Set::revision))),
             [only] => Some(*only),
             _ => None,
         }

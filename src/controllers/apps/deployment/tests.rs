@@ -259,6 +259,23 @@ fn a_paused_deployment_does_not_roll_but_scales() {
 }
 
 #[test]
+fn paused_deployment_scales_up_the_revision_that_ran_last() {
+    let mut trace = Trace::start(2, rolling(json!(1), json!(0)), (6, 0));
+    for image in ["v2", "v1"] {
+        trace.cluster.pass(1);
+        trace.set_image(image);
+        trace.finish();
+    }
+    trace.cluster.edit(&trace.key.clone(), |body| body["spec"]["paused"] = true.into());
+    trace.set_image("v3");
+    for replicas in [0, 2] {
+        trace.cluster.edit(&trace.key.clone(), |body| body["spec"]["replicas"] = replicas.into());
+        trace.settle();
+    }
+    assert_eq!(trace.images(), ["v1", "v1"]);
+}
+
+#[test]
 fn scaling_in_the_middle_of_a_rollout_keeps_the_shares() {
     let mut trace = Trace::start(10, rolling(json!(3), json!(2)), (13, 0));
     trace.set_image("v2");
