@@ -18,6 +18,8 @@ pub const HOST_PATH: &str = "kubernetes.io/host-path";
 pub const NFS: &str = "kubernetes.io/nfs";
 /// An annotation and attribute of a provisioned NFS volume. Unless it is `false`, deletion only renames the directory.
 pub const ARCHIVE_ON_DELETE: &str = "nfs.shoal.dev/archive-on-delete";
+/// An attribute of an NFS volume whose provisioning renames its archived directory back.
+pub const FROM_ARCHIVE: &str = "from-archive";
 /// Name of the volume behind `/dev/shm`, which every pod has; not a name that a pod can give.
 pub const SHARED_MEMORY: &str = ".shm";
 

@@ -6,7 +6,7 @@
 //! - `restore` plans the next steps that bring it back, and `body` derives the objects that those steps write.
 //! - `deleted_data` tells whether a live volume has the data of a deletion.
 //! - `purge` plans the removal of volume data, and `retention` selects the entries that expire.
-//! - `report` is the API's response.
+//! - `report` is the API's response, and `warning` tells a client that its deletion cannot be undone.
 //!
 //! No planner has state of its own. Each reads the history and the live objects, so an interrupted undo continues when
 //! it is run again.
@@ -26,3 +26,4 @@ pub mod scale;
 #[cfg(test)]
 mod tests;
 pub mod view;
+pub mod warning;

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use serde_json::json;
 
+use crate::admission::Warnings;
 use shoal_kube::resource::Resource;
-use shoal_kube::status::About;
+use shoal_kube::status::{About, Status};
 use shoal_model::Revision;
 
 /// A write's result.
@@ -54,5 +55,15 @@ impl Deleted {
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details,
         });
         Bytes::from(body.to_string())
+    }
+}
+
+/// Attaches the warnings of admission plugins to `result`. A rejection carries them too, one on each line.
+pub(crate) fn with_warnings<T>(result: Result<T, Status>, warnings: Warnings) -> Result<(T, Vec<String>), Status> {
+    let warnings = warnings.into_vec();
+    match result {
+        Ok(value) => Ok((value, warnings)),
+        Err(status) if warnings.is_empty() => Err(status),
+        Err(status) => Err(Status { warning: Some(warnings.join("\n")), ..status }),
     }
 }

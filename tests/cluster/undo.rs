@@ -20,6 +20,13 @@ fn kubectl(node: &Node, line: &str) -> String {
     node.kubectl(&line.split(' ').collect::<Vec<_>>())
 }
 
+/// The standard error of a kubectl command that succeeds.
+fn warnings(node: &Node, line: &str) -> String {
+    let output = node.command("kubectl", &line.split(' ').collect::<Vec<_>>()).output().unwrap();
+    outcome(&output).unwrap();
+    String::from_utf8(output.stderr).unwrap()
+}
+
 #[track_caller]
 fn assert_refused(node: &Node, line: &str, reason: &str) {
     let result = try_shoal(node, line);
@@ -88,11 +95,49 @@ fn undo_reverts_one_update_also_after_a_crash() {
     shoal(&node, "undo --purge deployment/api");
     kubectl(&node, "set env deployment/api NOTE=afterwards");
     assert!(!changes().contains("leaked") && changes().contains("afterwards"), "{}", changes());
+    check_revisions_return(&node);
     shoal(&node, "config set undo.keep=0s");
     node.eventually(
         &["get", "--raw=/shoal/v1/undo/history?resource=deployments.apps&namespace=default&name=web"],
         |list| list.contains(r#""items":[]"#),
     );
+    assert!(warnings(&node, "delete secret/db").contains("cannot be undone: undo.keep is 0s"));
+}
+
+/// The Deployment `web` has had several revisions.
+fn check_revisions_return(node: &Node) {
+    let state = || {
+        kubectl(node, "rollout status deployment/web");
+        let owners = kubectl(node, "get replicasets -o=jsonpath={.items[*].metadata.ownerReferences[*].uid}");
+        (kubectl(node, "rollout history deployment/web"), owners)
+    };
+    let before = state();
+    assert_eq!(warnings(node, "delete deployment/web"), "");
+    shoal(node, "undo deployment/web");
+    assert_eq!(state(), before);
+    assert!(!kubectl(node, "get replicasets -o=yaml").contains("undo-owners-pending: "));
+    kubectl(node, "rollout undo deployment/web");
+    assert_eq!(kubectl(node, "get deployment/web -o=jsonpath={..env[?(@.name=='COLOR')].value}"), "red");
+}
+
+/// The hollow runtime simulates the NFS export.
+fn check_nfs_claims(node: &Node) {
+    for (name, archives) in [("kept", true), ("removed", false)] {
+        node.apply(&format!(
+            "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {{name: {name}}}\nprovisioner: nfs.shoal.dev\n\
+             parameters: {{server: nas.invalid, path: /export, archiveOnDelete: '{archives}'}}\n---\n\
+             apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: {name}}}\n\
+             spec: {{storageClassName: {name}, accessModes: [ReadWriteMany], resources: {{requests: {{storage: 1Gi}}}}}}\n"
+        ));
+    }
+    kubectl(node, "wait --for=jsonpath={.status.phase}=Bound pvc --all");
+    for line in ["delete pvc/removed --dry-run=server", "delete pvc/removed"] {
+        assert!(warnings(node, line).contains("Warning: an undo cannot bring back the data"), "{line}");
+    }
+    assert_eq!(warnings(node, "delete pvc/kept"), "");
+    assert_refused(node, "undo pvc/removed", "deleted by its provisioner");
+    shoal(node, "undo pvc/kept");
+    kubectl(node, "wait --for=jsonpath={.status.phase}=Bound pvc/kept");
 }
 
 #[test]
@@ -124,6 +169,7 @@ fn undo_restores_a_definition_with_its_objects_and_their_dependents() {
     assert_eq!(kubectl(&node, "get service/free -o=jsonpath={.metadata.ownerReferences[*].uid}"), uid);
     assert_eq!((address("free"), address("other")), (free, taken));
     assert!(items(&node, "--deleted -A").is_empty());
+    check_nfs_claims(&node);
 }
 
 #[test]

@@ -12,6 +12,8 @@ use shoal_model::{ObjectKey, Scope};
 use shoal_plan::cluster::restore::{self, scope::RestoreScope};
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_plan::storage::{nfs, node_volume};
+use shoal_plan::write;
+use shoal_runtime::Error;
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 
 /// Volumes that each queue makes or removes at the same time.
@@ -75,7 +77,14 @@ async fn tend(parts: &VolumeServices, key: &ObjectKey, selects: fn(&Object) -> b
     let Ok(source) = node_volume::of_persistent(&volume) else { return true };
     let (outcome, events) = match task {
         VolumeTask::Provision => {
-            let outcome = mounter::provision(parts, &source).await.map_err(|error| error.to_string());
+            let outcome = match mounter::provision(parts, &source).await {
+                // An undo has asked for an archive that is gone. As for the trash, the state `deleted` reports that.
+                Err(error @ Error::NotFound(_)) if local::is_populating(&volume) => {
+                    let event = write::event(&volume, true, "ProvisioningFailed", error.to_string());
+                    return mounter::write(parts, vec![VolumeTask::Delete.report(&volume, Ok(())), event]).await.is_ok();
+                }
+                outcome => outcome.map_err(|error| error.to_string()),
+            };
             let events = local::claim_events(&volume, &outcome, &|key| Some(parts.objects.get(key)?.object()));
             (outcome.map(drop), events)
         }

@@ -21,10 +21,11 @@ use shoal_plan::storage::data_source::{FROM_CLONE, FROM_SNAPSHOT};
 use shoal_plan::storage::disk_size::{self, DISK_BYTES, SPARE_BYTES};
 use shoal_plan::storage::local::{self, VolumeTask};
 use shoal_plan::storage::node_volume;
-use shoal_plan::storage::volume_snapshot::{self, ContentTask, SNAPSHOT_CONTENTS, SnapshotHandle};
+use shoal_plan::storage::volume_snapshot::{self, ContentTask, SNAPSHOT_CONTENTS, SnapshotContent, SnapshotHandle};
 use shoal_plan::{Command, select, write};
+use shoal_procedure::undo::resources::{FROM_TRASH, KEEP_IN_TRASH};
 use shoal_runtime::Error;
-use shoal_runtime::volume::{LocalSnapshots, NodeVolume};
+use shoal_runtime::volume::{LocalSnapshots, NodeVolume, SnapshotManifest, TrashRequest};
 use shoal_view::{Stored as _, WatchEvent, Watcher};
 use shoal_world::task::spawn_blocking;
 
@@ -39,6 +40,7 @@ const COPY_BACKOFF: Backoff = Backoff::new(AGAIN_AFTER, Duration::from_mins(30))
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the spare space of the volumes' disk is measured.
 const SPACE_INTERVAL: Duration = Duration::from_secs(15);
+const NOT_IN_TRASH: &str = "the snapshot's data has expired, was purged, or was released for disk space";
 
 struct SnapshotAgent {
     parts: VolumeServices,
@@ -111,11 +113,21 @@ impl SnapshotAgent {
         }
         let commands = match task {
             ContentTask::Begin => vec![volume_snapshot::report_begun(&object, &handle)],
+            ContentTask::Take(_) if matches!(local::source(&object), Some((FROM_TRASH, _))) => {
+                let found = self.snapshots.recover(&handle.id).await.map_err(|error| {
+                    tracing::warn!(snapshot = handle.id, %error, "failed to restore a snapshot from the trash; retrying");
+                    REPORT_BACKOFF
+                })?;
+                self.report(&object, &handle, Ok(found), NOT_IN_TRASH)
+            }
             ContentTask::Take(volume) => self.take(&object, &handle, &volume).await,
-            ContentTask::Verify => self.verify(&object, &handle).await,
+            ContentTask::Verify => {
+                let found = self.snapshots.find(&handle.id).await;
+                self.report(&object, &handle, found, &format!("snapshot {handle} has no data"))
+            }
             // The rest of a restore may bring the VolumeSnapshot back.
             ContentTask::Delete if self.get(&restore::mark_key()).is_some() => return Err(REPORT_BACKOFF),
-            ContentTask::Delete => match self.snapshots.delete(&handle.id).await {
+            ContentTask::Delete => match self.delete(&object, &handle).await {
                 Ok(()) => vec![volume_snapshot::report_deleted(&object)],
                 Err(error) => {
                     self.write(vec![write::event(&object, true, "SnapshotDeleteError", error.to_string())]).await?;
@@ -152,13 +164,32 @@ impl SnapshotAgent {
         }
     }
 
-    async fn verify(&self, content: &Object, handle: &SnapshotHandle) -> Vec<Command> {
+    /// No undo or purge would find the data of a pre-provisioned content in the trash.
+    async fn delete(&self, object: &Object, handle: &SnapshotHandle) -> Result<(), Error> {
+        let content = SnapshotContent::of(object).ok().filter(|content| content.spec.source.volume_handle.is_some());
+        let Some(content) = content.filter(|_| select::annotation(object, KEEP_IN_TRASH).is_some()) else {
+            return self.snapshots.delete(&handle.id).await;
+        };
+        let owner = &content.spec.volume_snapshot_ref;
+        let claim = format!("{}/volumesnapshot/{}", owner.namespace, owner.name);
+        let request = TrashRequest { claim, now: self.parts.clock.now(), accepts_loss: false };
+        self.snapshots.move_to_trash(&handle.id, request).await
+    }
+
+    /// The report on data that should exist. `missing` is the error if it does not.
+    fn report(
+        &self,
+        content: &Object,
+        handle: &SnapshotHandle,
+        found: Result<Option<SnapshotManifest>, Error>,
+        missing: &str,
+    ) -> Vec<Command> {
         let now = self.parts.clock.now();
-        Vec::from_iter(match self.snapshots.find(&handle.id).await {
+        Vec::from_iter(match found {
             Ok(Some(found)) => {
                 volume_snapshot::report_ready(content, handle, found.created.0.saturating_mul(1000), found.size_bytes)
             }
-            Ok(None) => volume_snapshot::report_error(content, &format!("snapshot {handle} has no data"), now),
+            Ok(None) => volume_snapshot::report_error(content, missing, now),
             Err(error) => volume_snapshot::report_error(content, &error.to_string(), now),
         })
     }

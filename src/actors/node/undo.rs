@@ -52,6 +52,7 @@ pub fn children(registry: &Arc<Registry>, volumes: Option<Arc<LocalVolumes>>, se
 
 fn apply(registry: &Registry, volumes: Option<&LocalVolumes>, settings: &LiveSettings) {
     let undo = settings.current().undo;
+    registry.set_trash_limit(undo.max_volume_bytes);
     registry.set_history_limits(HistoryLimits { keep: undo.keep, max_bytes: undo.max_bytes });
     registry.require_purge_verb(undo.require_purge_verb);
     if let Some(volumes) = volumes {

@@ -14,6 +14,7 @@ use shoal_kube::object::{DecodeError, Object};
 use shoal_kube::resource::id::{self, PERSISTENT_VOLUME_CLAIMS as CLAIMS, PERSISTENT_VOLUMES as VOLUMES};
 use shoal_model::quantity::Family;
 use shoal_model::{CollectTree as _, ObjectKey, Quantity, Timestamp};
+use shoal_plan::snapshot::ClosedDefaultsLevel;
 use shoal_plan::storage::local::{self, PROVISIONER};
 use shoal_plan::storage::volume_snapshot::{
     self, BEING_DELETED, GROUP, SNAPSHOT_CLASSES, SNAPSHOT_CONTENTS, SNAPSHOT_NODE, SnapshotClass, SnapshotContent,
@@ -22,6 +23,7 @@ use shoal_plan::storage::volume_snapshot::{
 use shoal_plan::storage::{ClaimRef, VolumeRef, data_source, volumes};
 use shoal_plan::write::{self, patch};
 use shoal_plan::{Command, Snapshot, select};
+use shoal_procedure::undo::resources::KEEP_IN_TRASH;
 
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
 /// On a VolumeSnapshot that has had a content: its own UID. Unlike the status, this survives `shoal undo`. The UID keeps it
@@ -168,9 +170,10 @@ impl Binder<'_> {
             return Ok(vec![command]);
         }
         let api_version = format!("{GROUP}/v1");
+        let annotations = with_trash(json!({ SNAPSHOT_NODE: node }), self.snapshot);
         let body = json!({
             "apiVersion": api_version, "kind": "VolumeSnapshotContent",
-            "metadata": { "name": content_key.name, "annotations": { SNAPSHOT_NODE: node }, "finalizers": [CONTENT_PROTECTION] },
+            "metadata": { "name": content_key.name, "annotations": annotations, "finalizers": [CONTENT_PROTECTION] },
             "spec": {
                 "driver": PROVISIONER, "deletionPolicy": class.deletion_policy, "volumeSnapshotClassName": class_name,
                 "source": { "volumeHandle": volume.object.key.name },
@@ -285,7 +288,7 @@ impl Binder<'_> {
                 let mut claims = self.snapshot.list(CLAIMS, Some(&self.object.key.namespace));
                 let user = claims.find(|claim| awaited_source(claim).as_ref() == Some(&self.object.key));
                 let Some(user) = user.filter(|_| content.status.ready_to_use) else {
-                    return vec![mark_deleted(stored)];
+                    return vec![mark_deleted(stored, self.snapshot)];
                 };
                 let message = format!("PersistentVolumeClaim {:?} is still to be restored from it", user.key.name);
                 return vec![write::event(self.object, true, "SnapshotDeletePending", message)];
@@ -331,7 +334,7 @@ fn content_step(object: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<
     if object.is_terminating() {
         let is_bound = snapshot.get(&content.snapshot_key()).is_some_and(|owner| content.is_bound_to(owner));
         if select::annotation(object, BEING_DELETED).is_none() {
-            return Ok((!is_bound).then(|| mark_deleted(object)));
+            return Ok((!is_bound).then(|| mark_deleted(object, snapshot)));
         }
         let awaits_node = has_node && content.has_data_to_delete();
         return Ok(remove_finalizers(object, &[CONTENT_PROTECTION]).filter(|_| !awaits_node));
@@ -363,8 +366,17 @@ fn content_step(object: &Object, snapshot: &Snapshot, now: Timestamp) -> Result<
     Ok(volume_snapshot::report_error(object, &cause, now))
 }
 
-fn mark_deleted(content: &Object) -> Command {
-    patch(content, json!({ "metadata": { "annotations": { BEING_DELETED: "yes" } } }))
+fn mark_deleted(content: &Object, snapshot: &Snapshot) -> Command {
+    patch(content, json!({ "metadata": { "annotations": with_trash(json!({ BEING_DELETED: "yes" }), snapshot) } }))
+}
+
+/// Adds the request to keep the data in the trash, once an undo and a purge can find it there. A new content gets it too,
+/// because upstream's controller may be the first to mark it as deleted.
+fn with_trash(mut annotations: Value, snapshot: &Snapshot) -> Value {
+    if snapshot.input::<ClosedDefaultsLevel>().is_some() {
+        write::set(&mut annotations, KEEP_IN_TRASH, "true".into());
+    }
+    annotations
 }
 
 fn remove_finalizers(object: &Object, names: &[&str]) -> Option<Command> {

@@ -9,7 +9,7 @@ use super::names::PROVISIONED_BY;
 use crate::select;
 use shoal_kube::json::at;
 use shoal_kube::object::Object;
-pub use shoal_node::volume::ARCHIVE_ON_DELETE;
+pub use shoal_node::volume::{ARCHIVE_ON_DELETE, FROM_ARCHIVE};
 
 pub const PROVISIONER: &str = "nfs.shoal.dev";
 /// On a volume: the node that must create or reclaim its directory now.

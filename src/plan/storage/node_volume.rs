@@ -38,6 +38,9 @@ pub fn of_persistent(stored: &Object) -> Result<NodeVolume, String> {
         if let Some(archives) = select::annotation(stored, nfs::ARCHIVE_ON_DELETE) {
             volume.attributes.insert(nfs::ARCHIVE_ON_DELETE.to_owned(), archives.to_owned());
         }
+        if local::is_populating(stored) {
+            volume.attributes.insert(nfs::FROM_ARCHIVE.to_owned(), true.to_string());
+        }
         Ok(volume)
     }
 }

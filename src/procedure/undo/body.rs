@@ -4,8 +4,9 @@ use serde_json::{Map, Value, json};
 
 use super::entry::HistoryEntry;
 use super::resources::{
-    ACCEPT_DATA_LOSS, CLAIMS, EPHEMERAL, JOBS, OWNERS_PENDING, PODS, PURGE, RECOVERED, RECOVERY_REPORT,
-    RECOVERY_REQUEST, SERVICES, VOLUME_SOURCE, VOLUME_STATE, VOLUMES, annotation, items, text,
+    ACCEPT_DATA_LOSS, CLAIMS, EPHEMERAL, FROM_TRASH, JOBS, LOCAL_DRIVER, OWNERS_PENDING, PODS, PURGE, RECOVERED,
+    RECOVERY_REPORT, RECOVERY_REQUEST, REPLICA_SETS, SERVICES, VOLUME_SOURCE, VOLUME_STATE, VOLUMES, annotation,
+    is_provisioned_nfs, items, text,
 };
 
 const METADATA: &str = "/metadata";
@@ -43,6 +44,8 @@ pub fn new_object(entry: &HistoryEntry, mut object: Value, fate: &dyn Fn(&Value)
             remove(&mut object, "/spec", &["ephemeralContainers"]);
         }
         JOBS if entry.facts().is_finished => set(&mut object, "/spec", "suspend", true.into()),
+        // It returns before its Deployment, which decides when pods start.
+        REPLICA_SETS if entry.facts().is_revision => set(&mut object, "/spec", "replicas", 0.into()),
         CLAIMS => {
             remove(
                 &mut object,
@@ -118,6 +121,24 @@ pub fn volume_from_trash(entry: &HistoryEntry, saved: Value, source: &str) -> Va
     volume
 }
 
+/// A VolumeSnapshotContent whose node takes the data from its trash, and never from the volume.
+pub fn content_from_trash(entry: &HistoryEntry, saved: Value) -> Value {
+    let mut content = new_object(entry, saved, &|_| OwnerFate::Gone);
+    remove(&mut content, ANNOTATIONS, &["snapshot.storage.kubernetes.io/volumesnapshot-being-deleted"]);
+    annotate(&mut content, VOLUME_SOURCE, &format!("{FROM_TRASH}:{}", entry.key.name));
+    content
+}
+
+/// Stands in for the deleted VolumeSnapshotContent `entry` in a [`purging_volume`].
+pub fn volume_of_content(entry: &HistoryEntry, saved: &Value) -> Value {
+    let spec = json!({
+        "capacity": { "storage": "1" }, "accessModes": ["ReadWriteOnce"],
+        "claimRef": { "namespace": text(saved, "/spec/volumeSnapshotRef/namespace"), "name": entry.key.name },
+        "csi": { "driver": LOCAL_DRIVER, "volumeAttributes": { "node": entry.facts().node } },
+    });
+    json!({ "apiVersion": "v1", "kind": "PersistentVolume", "spec": spec })
+}
+
 /// The merge patch after which the node provisions `live` like a new volume, which then stands for the trash entry `source`.
 pub fn empty_volume_patch(live: &Value, source: &str) -> Value {
     annotations_patch(
@@ -126,12 +147,12 @@ pub fn empty_volume_patch(live: &Value, source: &str) -> Value {
     )
 }
 
-/// The merge patch that asks the node of `live` for the trash entry `source`. A provisioned volume keeps its state, so
-/// that it stays usable whatever becomes of the request.
+/// The merge patch that asks the node of `live` for the trash entry `source`. A provisioned local volume keeps its
+/// state, so that it stays usable whatever becomes of the request. An NFS directory that exists is never replaced.
 pub fn recovery_patch(live: &Value, source: &str, accepts_loss: bool) -> Value {
     let mut changes =
         json!({ RECOVERY_REQUEST: null, RECOVERY_REPORT: null, ACCEPT_DATA_LOSS: accepts_loss.then_some(source) });
-    if annotation(live, VOLUME_STATE) == Some("provisioned") {
+    if annotation(live, VOLUME_STATE) == Some("provisioned") && !is_provisioned_nfs(live) {
         set(&mut changes, "", RECOVERY_REQUEST, source.into());
         if annotation(live, RECOVERY_REPORT) == Some(RECOVERED) {
             // The data came from the request that this one replaces.

@@ -23,8 +23,9 @@ pub enum DeletedData<'a> {
 
 impl<'a> DeletedData<'a> {
     pub fn of(member: &DeletedMember, live: &'a LiveVolume) -> Self {
-        let trashed =
-            member.volume.as_ref().filter(|saved| saved.facts().is_reclaimed && !saved.facts().node.is_empty());
+        let trashed = member.volume.as_ref().filter(|saved| {
+            saved.facts().is_archived || (saved.facts().is_reclaimed && !saved.facts().node.is_empty())
+        });
         let Some(saved) = trashed else { return Self::InVolume };
         // An undo of an older release names no entry. Unlike a restore, it gives the volume a new UID.
         let is_from_older_undo = live.source == format!("{FROM_TRASH}:{}", saved.key.name)

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::entry::{DeletionCause, HistoryEntry};
-use super::resources::{CLAIMS, DEFINITIONS, FROM_TRASH, NAMESPACES, VOLUMES};
+use super::resources::{CLAIMS, DEFINITIONS, FROM_TRASH, NAMESPACES, SNAPSHOT_CONTENTS, SNAPSHOTS, VOLUMES, cluster_key};
 use super::view::UndoView;
 use crate::copies::TrashSelector;
-use shoal_model::{CollectTree as _, Timestamp};
+use shoal_model::{CollectTree as _, ObjectKey, Timestamp};
 
 /// One command can delete a StatefulSet's claims first, and then the StatefulSet.
 const SAME_COMMAND: Duration = Duration::from_mins(1);
@@ -28,7 +28,7 @@ pub struct DeletedGroup {
 pub struct DeletedMember {
     pub entry: HistoryEntry,
     pub relation: MemberRelation,
-    /// For a claim: the deletion of the PersistentVolume that was bound to it.
+    /// For a claim: the deletion of the PersistentVolume that was bound to it. For a snapshot: that of its content.
     pub volume: Option<HistoryEntry>,
     /// For a claim that returned after this deletion: the revision and the time of its next one.
     pub deleted_again: Option<(u64, Timestamp)>,
@@ -121,6 +121,21 @@ impl DeletedMember {
         format!("{FROM_TRASH}:{}{selector}", self.entry.facts().volume_name)
     }
 
+    /// Whether this is a ReplicaSet that was deleted with its Deployment.
+    pub fn is_revision(&self) -> bool {
+        self.relation != MemberRelation::Root && self.entry.facts().is_revision
+    }
+
+    /// Whether this is a claim whose NFS directory was archived.
+    pub fn is_archived(&self) -> bool {
+        self.volume.as_ref().is_some_and(|volume| volume.facts().is_archived)
+    }
+
+    /// The key of the VolumeSnapshotContent, if this is a VolumeSnapshot.
+    pub fn content_key(&self) -> Option<ObjectKey> {
+        self.entry.is(SNAPSHOTS).then(|| cluster_key(SNAPSHOT_CONTENTS, &self.entry.facts().volume_name))
+    }
+
     /// Whether `source` is a result of [`Self::trash_source`].
     pub fn is_named_by(&self, source: &str) -> bool {
         TrashSelector::parse(source)
@@ -129,7 +144,7 @@ impl DeletedMember {
     }
 }
 
-/// Pairs each deletion of a claim among `entries` with the deletion of its PersistentVolume.
+/// Pairs each deletion of a claim among `entries` with that of its PersistentVolume, and a snapshot with its content.
 pub fn with_volumes<'a>(
     entries: impl Iterator<Item = (&'a HistoryEntry, MemberRelation)>,
     deletions: impl Iterator<Item = &'a HistoryEntry>,
@@ -139,7 +154,7 @@ pub fn with_volumes<'a>(
     for entry in deletions {
         if entry.is(CLAIMS) {
             by_claim.entry(&entry.header.uid).or_default().push(entry);
-        } else if entry.is(VOLUMES) && entry.has_body {
+        } else if (entry.is(VOLUMES) || entry.is(SNAPSHOT_CONTENTS)) && entry.has_body {
             by_claim.entry(&entry.facts().claim_uid).or_default().push(entry);
         }
     }
@@ -152,6 +167,12 @@ pub fn with_volumes<'a>(
 
 /// `related` are all deletions of the claim and of its volumes. A claim keeps its UID through an undo and a restore.
 fn pair_with_volume(entry: &HistoryEntry, relation: MemberRelation, related: &[&HistoryEntry]) -> DeletedMember {
+    if entry.is(SNAPSHOTS) {
+        // The data of a snapshot never changes, so all of its deletions are about the same data.
+        let contents = related.iter().copied().filter(|other| *other.key.name == *entry.facts().volume_name);
+        let volume = contents.max_by_key(|content| content.revision).cloned();
+        return DeletedMember { entry: entry.clone(), relation, volume, deleted_again: None };
+    }
     let later = related.iter().filter(|other| other.is(CLAIMS) && other.revision > entry.revision);
     let deleted_again = later.map(|other| (other.revision, other.time)).min();
     let window = entry.revision..deleted_again.map_or(u64::MAX, |(revision, _)| revision);

@@ -93,16 +93,22 @@ pub struct DeletionFacts {
     pub owners: Vec<String>,
     /// Whether it is a Job or a Pod that had completed or failed.
     pub is_finished: bool,
-    /// Of a PersistentVolumeClaim: the name of its volume, or empty.
+    /// Of a PersistentVolumeClaim: the name of its volume, or empty. Of a VolumeSnapshot: that of its content.
     pub volume_name: String,
-    /// Of a PersistentVolume: the UID of its claim, or empty.
+    /// Of a PersistentVolume: the UID of its claim, or empty. Of a VolumeSnapshotContent: that of its snapshot.
     pub claim_uid: String,
-    /// Of a PersistentVolume: whether its reclaim policy was `Delete`.
+    /// Of a PersistentVolume or a VolumeSnapshotContent: whether its policy was `Delete`.
     pub is_reclaimed: bool,
-    /// Of a local PersistentVolume: its node.
+    /// Of a local PersistentVolume or VolumeSnapshotContent: its node.
     pub node: String,
     /// Of a StatefulSet: the names of its claims, without their ordinals.
     pub claim_prefixes: Vec<String>,
+    /// Of a PersistentVolume: whether it is reclaimed by renaming its NFS directory.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_archived: bool,
+    /// Whether it is a ReplicaSet of a Deployment.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_revision: bool,
 }
 
 /// A row without its body.
@@ -216,6 +222,8 @@ impl HistoryEntry {
             is_reclaimed: false,
             node: String::new(),
             claim_prefixes: Vec::new(),
+            is_archived: false,
+            is_revision: false,
         };
         self.header.deletion.as_deref().unwrap_or(&NONE)
     }
@@ -226,6 +234,9 @@ impl HistoryEntry {
             RowKind::Create => Some("it is a creation; delete the object instead"),
             RowKind::Update if !self.has_body => Some("the change was too large to be saved"),
             _ if !self.has_body => Some("the object was not saved, because a controller or a node manages it"),
+            _ if self.is(super::resources::SNAPSHOT_CONTENTS) && self.kind.is_deletion() => {
+                Some("a VolumeSnapshotContent returns with its snapshot; undo the deletion of the VolumeSnapshot")
+            }
             _ if self.facts().is_reclaimed => {
                 Some("a PersistentVolume returns with its claim; undo the deletion of the claim")
             }

@@ -21,6 +21,9 @@ pub fn plan_purge(member: &DeletedMember, view: &dyn UndoView) -> PurgeStep {
     if object.as_ref().is_some_and(|live| live.is_terminating) {
         return PurgeStep::Wait("it is still terminating");
     }
+    if member.content_key().and_then(|key| view.object(&key)).is_some_and(|content| content.is_terminating) {
+        return PurgeStep::Wait("its content is still being deleted");
+    }
     let (name, saved) = if entry.is(VOLUMES) {
         (&*entry.key.name, Some(entry))
     } else {

@@ -168,6 +168,7 @@ pub fn note(entry: &HistoryEntry, action: RestoreAction, choices: RestoreChoices
             "any data that this replaces goes to the trash if it fits"
         }
         RestoreAction::RecoverData => "any data that this replaces goes to the trash; see `shoal volume copies`",
+        RestoreAction::RequestArchive => "its archived directory returns unless another one has its name",
         RestoreAction::CreateEmptyClaim | RestoreAction::ProvisionEmptyVolume => {
             "its data was gone, so its volume is empty"
         }

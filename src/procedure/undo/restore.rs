@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use super::deleted_data::DeletedData;
 use super::deletion::{DeletedGroup, DeletedMember, MemberRelation};
 use super::entry::HistoryEntry;
-use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES};
+use super::resources::{
+    CLAIMS, DEFINITIONS, NAMESPACES, PODS, SECRETS, SERVICE_ACCOUNTS, SERVICES, SNAPSHOT_CONTENTS, SNAPSHOTS,
+};
 use super::view::{LiveObject, LiveVolume, UndoView, VolumeContent};
 use shoal_model::ObjectKey;
 
@@ -17,6 +19,9 @@ const DATA_GONE: &str = "its data has expired, was purged, or was released for d
 const NOT_IN_TRASH: &str = "the trash no longer has the data of this deletion, so the volume is unchanged";
 const NOT_FINALIZED: &str = "the claim has existed again since this deletion; \
      the data of the deletion can be selected only after `shoal upgrade --finalize`";
+const ARCHIVE_GONE: &str = "its archived directory is no longer on the NFS export; \
+     --allow-empty-volumes restores the claim with an empty volume";
+const ARCHIVE_SUPERSEDED: &str = "the claim was deleted again later; only its last deletion can be undone on NFS";
 const NOT_REPORTED: &str = "its node has not reported its data yet";
 
 /// The user's choices.
@@ -40,7 +45,7 @@ pub enum RestoreAction {
     FillAccount,
     /// Add the owner references that the object was created without.
     AttachOwners,
-    /// Create the claim's PersistentVolume from its node's trash. The user needs no permission for that.
+    /// Create the claim's PersistentVolume from its node's trash or its NFS archive. The user needs no permission for that.
     CreateVolumeFromTrash,
     /// Create the claim's PersistentVolume, whose data was retained. The user needs the permission.
     CreateRetainedVolume,
@@ -50,6 +55,10 @@ pub enum RestoreAction {
     RecoverData,
     /// Remove a request for data that the node has refused, and fail with the node's reason.
     WithdrawRecovery,
+    /// Ask for the archived directory of an NFS volume that exists.
+    RequestArchive,
+    /// Create the snapshot's VolumeSnapshotContent from its node's trash. The user needs no permission for that.
+    CreateSnapshotContent,
 }
 
 /// The state of one member.
@@ -75,6 +84,8 @@ enum Stage {
     Claims,
     /// After the claims, which may be older than a limit.
     Limits,
+    /// A Deployment that returned before its ReplicaSets would start a new history.
+    Revisions,
     Workloads,
     /// A new quota rejects all creates until its usage is counted.
     Quotas,
@@ -88,6 +99,13 @@ pub struct RestorePlanner<'a> {
     pub choices: RestoreChoices,
     /// The writes that were rejected in this run, by the index of their member.
     pub rejected: &'a BTreeMap<usize, String>,
+}
+
+impl MemberProgress {
+    /// The state of a member whose write was rejected. A Deployment returns without its revisions if necessary.
+    pub fn rejected(member: &DeletedMember, reason: String) -> Self {
+        if member.is_revision() { Self::Skipped(reason) } else { Self::Failed(reason) }
+    }
 }
 
 impl RestorePlanner<'_> {
@@ -143,7 +161,7 @@ impl RestorePlanner<'_> {
     /// The state of each member regardless of the others, for a dry run.
     pub fn preview(&self) -> Vec<MemberProgress> {
         let assess = |(index, member)| match self.rejected.get(&index) {
-            Some(reason) => MemberProgress::Failed(reason.clone()),
+            Some(reason) => MemberProgress::rejected(member, reason.clone()),
             None => self.assess(member),
         };
         self.group.members().iter().enumerate().map(assess).collect()
@@ -207,6 +225,8 @@ impl RestorePlanner<'_> {
             let has_definition = self.root().is_some_and(|root| root.is(DEFINITIONS) && entry.is(&root.key.name));
             return if entry.is(CLAIMS) {
                 self.assess_claim(member, None)
+            } else if entry.is(SNAPSHOTS) && (has_definition || self.view.is_served(entry)) {
+                self.assess_snapshot(member, false)
             } else if has_definition || self.view.is_served(entry) {
                 MemberProgress::Next(RestoreAction::Create)
             } else {
@@ -222,7 +242,12 @@ impl RestorePlanner<'_> {
         if live.uid != entry.restored_uid() {
             return self.assess_other_object(member, &live);
         }
-        match if entry.is(CLAIMS) { self.assess_claim(member, Some(&live)) } else { MemberProgress::Restored } {
+        let progress = match &*entry.key.resource {
+            CLAIMS => self.assess_claim(member, Some(&live)),
+            SNAPSHOTS => self.assess_snapshot(member, true),
+            _ => MemberProgress::Restored,
+        };
+        match progress {
             MemberProgress::Restored if live.awaits_owners => MemberProgress::Next(RestoreAction::AttachOwners),
             progress => progress,
         }
@@ -254,8 +279,50 @@ impl RestorePlanner<'_> {
             MemberRelation::Root => None,
             MemberRelation::DeletedAgain => Some("it was deleted again later"),
             _ if !entry.has_body => Some("its controller creates it again"),
+            _ if entry.is(SNAPSHOT_CONTENTS) => Some("it returns with its VolumeSnapshot"),
+            _ if member.is_revision() && !self.is_revision_needed(entry) => Some("its Deployment does not need it"),
             _ if entry.facts().is_finished => Some("it had finished, and would run again"),
             _ => is_in_other_namespace().then_some("its namespace was deleted"),
+        }
+    }
+
+    /// A Deployment that exists has its own history, and may have deleted a restored revision again.
+    fn is_revision_needed(&self, entry: &HistoryEntry) -> bool {
+        if let Some(live) = self.view.object(&entry.key) {
+            return live.uid == entry.header.uid;
+        }
+        let mut owners = entry.facts().owners.iter().filter_map(|uid| self.group.find(uid));
+        owners.any(|(_, owner)| {
+            owner.relation != MemberRelation::DeletedAgain
+                && self.view.object(&owner.entry.key).is_none_or(|live| live.is_terminating)
+        })
+    }
+
+    /// The content is created first: without one, upstream's snapshot-controller would take the snapshot again.
+    fn assess_snapshot(&self, member: &DeletedMember, exists: bool) -> MemberProgress {
+        let gone = |reason: &str| {
+            if self.choices.allow_empty_volumes {
+                MemberProgress::Skipped(reason.to_owned())
+            } else {
+                MemberProgress::Failed(format!("{reason}; --allow-empty-volumes continues without that snapshot"))
+            }
+        };
+        let Some(content) = member.content_key().and_then(|key| self.view.object(&key)) else {
+            let Some(saved) = &member.volume else { return gone("its VolumeSnapshotContent was not saved") };
+            let node = &saved.facts().node;
+            return match self.view.is_node_ready(node) {
+                Some(_) if !self.view.is_served(saved) => gone("the API no longer has VolumeSnapshotContents"),
+                Some(true) => MemberProgress::Next(RestoreAction::CreateSnapshotContent),
+                Some(false) => MemberProgress::Waiting(format!("its data is on node {node}, which is not Ready")),
+                None => gone("its data has left with its node"),
+            };
+        };
+        match content {
+            LiveObject { is_terminating: true, .. } => waiting("its VolumeSnapshotContent is still being deleted"),
+            _ if !exists => MemberProgress::Next(RestoreAction::Create),
+            LiveObject { is_ready: true, .. } => MemberProgress::Restored,
+            LiveObject { error, .. } if !error.is_empty() => gone(&error),
+            _ => waiting(NOT_REPORTED),
         }
     }
 
@@ -277,6 +344,8 @@ impl RestorePlanner<'_> {
                 return claim_first(MemberProgress::Next(RestoreAction::CreateRetainedVolume));
             }
             return match self.view.is_node_ready(&saved.node) {
+                _ if saved.is_archived && member.deleted_again.is_some() => gone(ARCHIVE_SUPERSEDED),
+                _ if saved.is_archived => claim_first(MemberProgress::Next(RestoreAction::CreateVolumeFromTrash)),
                 Some(_) if member.deleted_again.is_some() && self.view.has_older_nodes() => gone(NOT_FINALIZED),
                 Some(true) => claim_first(MemberProgress::Next(RestoreAction::CreateVolumeFromTrash)),
                 Some(false) => {
@@ -315,6 +384,7 @@ impl RestorePlanner<'_> {
             }
         };
         let must_accept_loss = self.choices.accept_data_loss
+            && !member.is_archived()
             && member.is_named_by(&volume.source)
             && !member.is_named_by(&volume.accepted_loss);
         match (DeletedData::of(member, volume), volume.content) {
@@ -324,13 +394,17 @@ impl RestorePlanner<'_> {
             (DeletedData::InVolume, VolumeContent::Gone) if self.choices.allow_empty_volumes => {
                 MemberProgress::Next(RestoreAction::ProvisionEmptyVolume)
             }
-            (DeletedData::InVolume, VolumeContent::Gone) => MemberProgress::Failed(DATA_GONE.to_owned()),
+            (DeletedData::InVolume, VolumeContent::Gone) => {
+                MemberProgress::Failed(if member.is_archived() { ARCHIVE_GONE } else { DATA_GONE }.to_owned())
+            }
             (DeletedData::Gone, _) => unavailable(NOT_IN_TRASH),
             (DeletedData::Refused(_), _) => MemberProgress::Next(RestoreAction::WithdrawRecovery),
             // An undo replaces no data of a claim that was only deleted at about the same time.
             _ if member.relation == MemberRelation::Claim && volume.content == VolumeContent::Present => {
                 MemberProgress::Skipped("it exists again; undo its own deletion to get that data back".to_owned())
             }
+            _ if member.is_archived() && member.deleted_again.is_some() => unavailable(ARCHIVE_SUPERSEDED),
+            _ if member.is_archived() => MemberProgress::Next(RestoreAction::RequestArchive),
             _ if self.view.has_older_nodes() => unavailable(NOT_FINALIZED),
             _ if volume.node != node => {
                 unavailable(&format!("its data was deleted on node {node}, but its volume is now on {}", volume.node))
@@ -356,6 +430,7 @@ fn stage(entry: &HistoryEntry) -> Stage {
         | "roles.rbac.authorization.k8s.io" => Stage::Configuration,
         CLAIMS | "rolebindings.rbac.authorization.k8s.io" => Stage::Claims,
         "limitranges" => Stage::Limits,
+        _ if entry.facts().is_revision => Stage::Revisions,
         "resourcequotas" => Stage::Quotas,
         _ => Stage::Workloads,
     }

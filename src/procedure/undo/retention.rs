@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use super::entry::{RowKind, RowName};
-use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PURGE_MARKS, VOLUMES};
+use super::resources::{CLAIMS, DEFINITIONS, NAMESPACES, PURGE_MARKS, SNAPSHOT_CONTENTS, SNAPSHOTS, VOLUMES};
 use shoal_model::{CollectTree as _, ObjectKey, Revision, SharedSort as _, Timestamp};
 
 /// The least that a row counts for. Each key takes about 200 bytes of memory, which is thus at most 5 % of the limit.
@@ -83,7 +83,7 @@ pub fn plan_expiry(rows: &[(ObjectKey, Revision)], limits: HistoryLimits, now: T
 /// `deletions` are sorted oldest first.
 fn excess_deletions(mut deletions: Vec<Row<'_>>, limits: HistoryLimits) -> Vec<Row<'_>> {
     // Volume data can be reached only through these rows, so they go last.
-    deletions.shared_sort_by_key(|row| matches!(row.name.resource, CLAIMS | VOLUMES));
+    deletions.shared_sort_by_key(|row| matches!(row.name.resource, CLAIMS | VOLUMES | SNAPSHOTS | SNAPSHOT_CONTENTS));
     let mut lost = excess(&deletions, limits);
     // The objects of a CRD are in other namespaces than its own row, which must not outlast them.
     let cascades = lost.iter().filter(|row| row.name.kind == RowKind::Cascade);

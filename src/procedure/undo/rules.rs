@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::entry::{DeletionCause, DeletionFacts};
 use super::resources::{
-    CLAIMS, JOBS, LOCAL_DRIVER, PODS, PURGE, SERVICE_ACCOUNTS, STATEFUL_SETS, VOLUME_SOURCE, VOLUMES, annotation,
-    is_plain_account, items, text,
+    CLAIMS, JOBS, LOCAL_DRIVER, NODES, PODS, PURGE, REPLICA_SETS, SERVICE_ACCOUNTS, SNAPSHOT_CONTENTS, SNAPSHOT_NODE,
+    SNAPSHOTS, STATEFUL_SETS, VOLUME_SOURCE, VOLUMES, annotation, is_archived_nfs, is_plain_account, items, text,
 };
 use shoal_model::Timestamp;
 
@@ -22,12 +22,8 @@ const UNRECORDED: [&str; 9] = [
     "certificatesigningrequests.certificates.k8s.io",
 ];
 /// Creating one of these again would not bring back the machine or the data that it stood for.
-const UNRESTORABLE: [&str; 4] = [
-    "nodes",
-    "volumesnapshots.snapshot.storage.k8s.io",
-    "volumesnapshotcontents.snapshot.storage.k8s.io",
-    "storageversionmigrations.storagemigration.k8s.io",
-];
+pub(super) const UNRESTORABLE: [&str; 4] =
+    [NODES, SNAPSHOTS, SNAPSHOT_CONTENTS, "storageversionmigrations.storagemigration.k8s.io"];
 
 /// Whether any write to `resource` is recorded.
 pub fn is_recorded(resource: &str) -> bool {
@@ -36,14 +32,13 @@ pub fn is_recorded(resource: &str) -> bool {
 
 /// Whether the deletion of `object` can be undone. It cannot if a controller creates the object again.
 pub fn is_restorable(resource: &str, object: &Value) -> bool {
-    let owners = items(object, "/metadata/ownerReferences");
-    let controller = owners.iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)));
+    let controller = controller(object);
     let name = text(object, "/metadata/name");
     let is_named_after_owner = controller.is_some_and(|owner| name.starts_with(text(owner, "/name")));
     let controller = controller.map(|owner| text(owner, "/kind"));
     let is_generated = match resource {
         PODS | "controllerrevisions.apps" | "endpointslices.discovery.k8s.io" => controller.is_some(),
-        "replicasets.apps" => controller == Some("Deployment"),
+        REPLICA_SETS => controller == Some("Deployment"),
         JOBS => controller == Some("CronJob"),
         // A StatefulSet that scales down also gives claims to their pods, but its claims' names end with the pod's.
         CLAIMS => controller == Some("Pod") && is_named_after_owner,
@@ -55,6 +50,26 @@ pub fn is_restorable(resource: &str, object: &Value) -> bool {
         _ => false,
     };
     !is_generated && !UNRESTORABLE.contains(&resource)
+}
+
+/// Whether a deleted object is saved although it is not [restorable](is_restorable) by creating it alone. Older
+/// releases would do just that, so this applies from feature level 13 on.
+pub fn needs_own_steps(resource: &str, object: &Value, cause: DeletionCause) -> bool {
+    match resource {
+        REPLICA_SETS => is_revision(object) && cause != DeletionCause::Request,
+        // The controller of local snapshots sets the annotation, and never takes such a snapshot again.
+        SNAPSHOTS => {
+            annotation(object, "local.shoal.dev/bound-uid") == Some(text(object, "/metadata/uid"))
+                && object.pointer("/spec/source/persistentVolumeClaimName").is_some()
+                && object.pointer("/status/readyToUse") == Some(&Value::Bool(true))
+        }
+        SNAPSHOT_CONTENTS => {
+            text(object, "/spec/driver") == LOCAL_DRIVER
+                && object.pointer("/spec/source/volumeHandle").is_some()
+                && text(object, "/spec/deletionPolicy") == "Delete"
+        }
+        _ => false,
+    }
 }
 
 /// Whether a deletion by a controller or a node is recorded. Their routine deletions are not, unless data goes with them.
@@ -74,9 +89,17 @@ pub fn deletion_facts(resource: &str, object: &Value, cause: DeletionCause) -> D
         VOLUMES => {
             text(object, "/spec/claimRef/uid").clone_into(&mut facts.claim_uid);
             facts.is_reclaimed = text(object, "/spec/persistentVolumeReclaimPolicy") == "Delete";
+            facts.is_archived = facts.is_reclaimed && is_archived_nfs(object);
             if text(object, "/spec/csi/driver") == LOCAL_DRIVER {
                 text(object, "/spec/csi/volumeAttributes/node").clone_into(&mut facts.node);
             }
+        }
+        REPLICA_SETS => facts.is_revision = is_revision(object),
+        SNAPSHOTS => text(object, "/status/boundVolumeSnapshotContentName").clone_into(&mut facts.volume_name),
+        SNAPSHOT_CONTENTS => {
+            text(object, "/spec/volumeSnapshotRef/uid").clone_into(&mut facts.claim_uid);
+            facts.is_reclaimed = text(object, "/spec/deletionPolicy") == "Delete";
+            annotation(object, SNAPSHOT_NODE).unwrap_or_default().clone_into(&mut facts.node);
         }
         STATEFUL_SETS => {
             let prefix = |template| format!("{}-{}-", text(template, "/metadata/name"), text(object, "/metadata/name"));
@@ -96,4 +119,12 @@ pub fn has_finished_before(job: &Value, namespace: &Value) -> bool {
 fn final_condition(job: &Value) -> Option<&Value> {
     let is_final = |one: &&Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
     items(job, "/status/conditions").iter().find(is_final)
+}
+
+fn is_revision(replica_set: &Value) -> bool {
+    controller(replica_set).is_some_and(|owner| text(owner, "/kind") == "Deployment")
+}
+
+fn controller(object: &Value) -> Option<&Value> {
+    items(object, "/metadata/ownerReferences").iter().find(|owner| owner.get("controller") == Some(&Value::Bool(true)))
 }

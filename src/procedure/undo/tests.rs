@@ -1,6 +1,10 @@
 //! Edits, the stored format, retention, and the planners' decisions. The simulator's scenario `undo` covers races.
 
+mod archives;
+mod revisions;
+mod snapshots;
 mod volumes;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +16,8 @@ use super::edit::Edit;
 use super::entry::{DeletionCause, EntryHeader, HistoryEntry, RowKind, RowName};
 use super::purge::{PurgeStep, plan_purge};
 use super::resources::{
-    CLAIMS, DEFINITIONS, LOCAL_DRIVER, NAMESPACES, PODS, SECRETS, STATEFUL_SETS, VOLUME_STATE, VOLUMES,
+    CLAIMS, DEFINITIONS, LOCAL_DRIVER, NAMESPACES, NODES, PODS, SECRETS, SNAPSHOT_CONTENTS, STATEFUL_SETS,
+    VOLUME_STATE, VOLUMES,
 };
 use super::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
 use super::retention::{HistoryLimits, MIN_ROW_BYTES, plan_expiry};
@@ -42,7 +47,7 @@ impl UndoView for Objects {
 }
 
 fn key(resource: &str, name: &str) -> ObjectKey {
-    let namespace = if matches!(resource, NAMESPACES | VOLUMES) { "" } else { "shop" };
+    let namespace = if matches!(resource, NAMESPACES | NODES | VOLUMES | SNAPSHOT_CONTENTS) { "" } else { "shop" };
     ObjectKey { resource: resource.into(), namespace: namespace.into(), name: name.into() }
 }
 

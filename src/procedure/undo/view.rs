@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::entry::HistoryEntry;
 use super::resources::{
     ACCEPT_DATA_LOSS, LOCAL_DRIVER, OWNERS_PENDING, RECOVERY_REPORT, RECOVERY_REQUEST, VOLUME_SOURCE, VOLUME_STATE,
-    annotation, is_plain_account, text,
+    annotation, is_plain_account, is_provisioned_nfs, text,
 };
 use shoal_model::ObjectKey;
 
@@ -39,6 +39,10 @@ pub struct LiveObject {
     pub is_plain_account: bool,
     /// For a PersistentVolumeClaim: the name of its volume, or empty.
     pub volume_name: String,
+    /// For a VolumeSnapshotContent: whether its node has the data.
+    pub is_ready: bool,
+    /// For a VolumeSnapshotContent: the error that its node has reported, or empty.
+    pub error: String,
 }
 
 /// A PersistentVolume that exists.
@@ -76,6 +80,8 @@ impl LiveObject {
             awaits_owners: annotation(object, OWNERS_PENDING).is_some(),
             is_plain_account: is_plain_account(object),
             volume_name: text(object, "/spec/volumeName").to_owned(),
+            is_ready: object.pointer("/status/readyToUse") == Some(&Value::Bool(true)),
+            error: text(object, "/status/error/message").to_owned(),
         }
     }
 }
@@ -83,7 +89,7 @@ impl LiveObject {
 impl LiveVolume {
     pub fn of(volume: &Value) -> Self {
         let content = match annotation(volume, VOLUME_STATE) {
-            _ if text(volume, "/spec/csi/driver") != LOCAL_DRIVER => VolumeContent::Present,
+            _ if text(volume, "/spec/csi/driver") != LOCAL_DRIVER && !is_provisioned_nfs(volume) => VolumeContent::Present,
             Some("provisioned") => VolumeContent::Present,
             Some("deleted") => VolumeContent::Gone,
             _ => VolumeContent::Pending,

@@ -41,6 +41,11 @@ impl Registry {
         *self.history.limits.write() = Some(limits);
     }
 
+    /// Sets `undo.max_volume_bytes`, for the warnings about deletions.
+    pub fn set_trash_limit(&self, max_bytes: u64) {
+        self.history.max_volume_bytes.store(max_bytes, Ordering::Relaxed);
+    }
+
     /// Sets `undo.require_purge_verb`.
     pub fn require_purge_verb(&self, is_required: bool) {
         self.history.requires_purge_verb.store(is_required, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use shoal_procedure::undo::deletion::{DeletedMember, MemberRelation, with_volume
 use shoal_procedure::undo::entry::HistoryEntry;
 use shoal_procedure::undo::purge::{PurgeStep, plan_purge};
 use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest};
-use shoal_procedure::undo::resources::{NAMESPACES, VOLUMES};
+use shoal_procedure::undo::resources::NAMESPACES;
 use shoal_store::Txn;
 
 const EARLIER_PURGE: &str = "a node has not finished an earlier purge of the same volume";
@@ -162,7 +162,7 @@ async fn collect(
         let earlier = replica.entries_of(&entry.key.resource, &entry.key.namespace, &entry.key.name).await;
         keys.extend(earlier.into_iter().filter(|other| other.header.uid == entry.header.uid).map(|other| other.row));
         if let Some(volume) = member.volume.as_ref().filter(|volume| volume.facts().is_reclaimed) {
-            let all = replica.entries_of(VOLUMES, "", &volume.key.name).await;
+            let all = replica.entries_of(&volume.key.resource, "", &volume.key.name).await;
             keys.extend(
                 all.into_iter().filter(|other| other.facts().claim_uid == entry.header.uid).map(|other| other.row),
             );

@@ -11,9 +11,10 @@ use crate::write::history::Undoing;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, Timestamp};
-use shoal_procedure::undo::body::purging_volume;
+use shoal_procedure::undo::body::{purging_volume, volume_of_content};
 use shoal_procedure::undo::entry::HistoryEntry;
 use shoal_procedure::undo::purge::awaits_data;
+use shoal_procedure::undo::resources::SNAPSHOT_CONTENTS;
 use shoal_procedure::undo::view::{LiveVolume, UndoView as _};
 
 /// The volumes of one purge by name, each with the nodes that may have copies.
@@ -31,7 +32,9 @@ struct PurgedPlace {
 impl PurgedData {
     pub fn add_deleted(&mut self, replica: &UndoReader<'_>, volume: &HistoryEntry) -> Result<(), Status> {
         let node = volume.facts().node.clone();
-        self.add(&volume.key.name, PurgedPlace { node, volume: replica.body(volume)?, revision: volume.revision });
+        let saved = replica.body(volume)?;
+        let saved = if volume.is(SNAPSHOT_CONTENTS) { volume_of_content(volume, &saved) } else { saved };
+        self.add(&volume.key.name, PurgedPlace { node, volume: saved, revision: volume.revision });
         Ok(())
     }
 

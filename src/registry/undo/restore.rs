@@ -19,6 +19,7 @@ use shoal_procedure::undo::body::{self, OwnerFate};
 use shoal_procedure::undo::deletion::{DeletedGroup, DeletedMember};
 use shoal_procedure::undo::entry::HistoryEntry;
 use shoal_procedure::undo::report::{ObjectOutcome, ObjectReport, UndoReport, UndoRequest, note};
+use shoal_procedure::undo::resources::{CLAIMS, SNAPSHOTS};
 use shoal_procedure::undo::restore::{MemberProgress, RestoreAction, RestoreChoices, RestorePlanner};
 use shoal_procedure::undo::view::LiveVolume;
 use shoal_world::pool;
@@ -103,7 +104,7 @@ async fn readable_members(
         }
         match decisions.get(&(&*key.resource, scope)) {
             Some(Err(denial)) if session.authorize("get", &key.resource, scope, &key.name).await.is_err() => {
-                if !force || readable.is_empty() {
+                if !(force || member.is_revision()) || readable.is_empty() {
                     let message = format!(
                         "{}; the deletion removed such objects, and --force restores only the others",
                         denial.message
@@ -137,12 +138,16 @@ impl Restoration<'_> {
             |why: &str| Status::new(Reason::Conflict, format!("cannot restore {key}: {why}. Nothing was changed"));
         match progress {
             Some(MemberProgress::NameTaken) => Err(refuse(NAME_TAKEN)),
-            Some(MemberProgress::Next(action @ (RestoreAction::Create | RestoreAction::CreateEmptyClaim))) => {
+            Some(MemberProgress::Next(
+                action @ (RestoreAction::Create | RestoreAction::CreateEmptyClaim | RestoreAction::CreateSnapshotContent),
+            )) => {
                 let namespace = self.session.registry.store().get(&ObjectKey::new(id::NAMESPACES, "", &key.namespace));
                 if !key.namespace.is_empty() && namespace.is_none_or(|namespace| namespace.is_terminating()) {
                     return Err(refuse("its namespace was deleted; undo that first, or create the namespace"));
                 }
-                match self.perform(0, *action, true).await {
+                // No content is created for a snapshot that would be rejected.
+                let action = if *action == RestoreAction::CreateEmptyClaim { *action } else { RestoreAction::Create };
+                match self.perform(0, action, true).await {
                     Err(status) if status.reason != Reason::AlreadyExists => Err(status),
                     _ => Ok(()),
                 }
@@ -157,11 +162,14 @@ impl Restoration<'_> {
             if let MemberProgress::Next(action) = *progress
                 && matches!(
                     action,
-                    RestoreAction::Create | RestoreAction::CreateEmptyClaim | RestoreAction::RecoverData
+                    RestoreAction::Create
+                        | RestoreAction::CreateEmptyClaim
+                        | RestoreAction::RecoverData
+                        | RestoreAction::CreateSnapshotContent
                 )
                 && let Err(denial) = self.authorize_action(&member.entry, action).await
             {
-                *progress = MemberProgress::Failed(denial.message);
+                *progress = MemberProgress::rejected(member, denial.message);
             }
         }
         preview
@@ -269,13 +277,8 @@ impl Restoration<'_> {
             }
             RestoreAction::CreateRetainedVolume => {
                 let saved = saved_volume()?;
-                self.create(
-                    volume,
-                    saved,
-                    body::new_object(saved, replica.body(saved)?, &|_| OwnerFate::Gone),
-                    dry_run,
-                )
-                .await?;
+                let object = body::new_object(saved, replica.body(saved)?, &|_| OwnerFate::Gone);
+                self.create(volume, saved, object, dry_run).await?;
             }
             RestoreAction::CreateVolumeFromTrash => {
                 // The claim may be left from another user's interrupted undo.
@@ -284,11 +287,26 @@ impl Restoration<'_> {
                 let object = body::volume_from_trash(saved, replica.body(saved)?, &member.trash_source());
                 self.session.write_volume(write(volume, UndoBody::Create(object))).await?;
             }
-            RestoreAction::ProvisionEmptyVolume | RestoreAction::RecoverData | RestoreAction::WithdrawRecovery => {
-                self.patch_volume(member, action, volume, &live(volume)?).await?;
-            }
+            RestoreAction::CreateSnapshotContent => self.create_content(entry, saved_volume()?).await?,
+            RestoreAction::ProvisionEmptyVolume
+            | RestoreAction::RecoverData
+            | RestoreAction::RequestArchive
+            | RestoreAction::WithdrawRecovery => self.patch_volume(member, action, volume, &live(volume)?).await?,
         }
         Ok(note(entry, action, self.choices))
+    }
+
+    async fn create_content(&self, snapshot: &HistoryEntry, saved: &HistoryEntry) -> Result<(), Status> {
+        self.authorize_action(snapshot, RestoreAction::CreateSnapshotContent).await?;
+        let replica = self.session.replica();
+        let removed = || Status::new(Reason::Conflict, "the snapshot API was removed during the undo");
+        let write = UndoWrite {
+            target: ResourceRef::object(replica.resource(saved).ok_or_else(removed)?, "", &saved.key.name),
+            body: UndoBody::Create(body::content_from_trash(saved, replica.body(saved)?)),
+            undoing: Undoing { revision: self.root.revision, uid: None },
+            dry_run: false,
+        };
+        self.session.write_volume(write).await
     }
 
     async fn patch_volume(
@@ -300,7 +318,7 @@ impl Restoration<'_> {
     ) -> Result<(), Status> {
         self.authorize_action(&member.entry, action).await?;
         let patch = match action {
-            RestoreAction::RecoverData => {
+            RestoreAction::RecoverData | RestoreAction::RequestArchive => {
                 body::recovery_patch(live, &member.trash_source(), self.choices.accept_data_loss)
             }
             RestoreAction::WithdrawRecovery => body::withdrawal_patch(live),
@@ -371,7 +389,7 @@ impl Restoration<'_> {
         let entry = self.group.members().get(index).map_or(self.root, |member| &member.entry);
         match (progress, self.written.get(&index)) {
             // The node was asked for the data, and no longer has it.
-            (MemberProgress::Skipped(reason), _) if entry.key.is(id::PERSISTENT_VOLUME_CLAIMS) => {
+            (MemberProgress::Skipped(reason), _) if entry.is(CLAIMS) || entry.is(SNAPSHOTS) => {
                 (ObjectOutcome::Skipped, reason)
             }
             (MemberProgress::Restored | MemberProgress::Skipped(_), Some(note)) => {

@@ -17,7 +17,7 @@ use shoal_kube::status::{Reason, Status};
 use shoal_model::{ObjectKey, Revision, Scope, Timestamp};
 use shoal_procedure::undo::deletion::DeletedGroup;
 use shoal_procedure::undo::entry::{HistoryEntry, RowName};
-use shoal_procedure::undo::resources::{NAMESPACES, VOLUMES};
+use shoal_procedure::undo::resources::{NAMESPACES, SNAPSHOT_CONTENTS, VOLUMES};
 use shoal_procedure::undo::view::{LiveObject, LiveVolume, UndoView};
 use shoal_store::record::{UNDO_HISTORY, UNDO_SECRETS};
 use shoal_store::{Expect, Op, OpAction, Record, Store, Txn, level};
@@ -70,7 +70,7 @@ impl UndoReader<'_> {
         entries
     }
 
-    /// The deletions that can belong to the deletion `root`, and those of PersistentVolumes.
+    /// The deletions that can belong to the deletion `root`, and those of PersistentVolumes and snapshot contents.
     pub async fn deletions_around(&self, root: &HistoryEntry) -> Vec<HistoryEntry> {
         self.read(self.deletion_keys(root)).await
     }
@@ -80,7 +80,9 @@ impl UndoReader<'_> {
         let namespace = Some(home(root)).filter(|namespace| !namespace.is_empty());
         let mut found = keys(self.store, namespace);
         if namespace.is_some() {
-            found.extend(self.store.keys(&scope(UNDO_HISTORY, Some("")), &format!("{VOLUMES}/")));
+            for resource in [VOLUMES, SNAPSHOT_CONTENTS] {
+                found.extend(self.store.keys(&scope(UNDO_HISTORY, Some("")), &format!("{resource}/")));
+            }
             if root.is(NAMESPACES) {
                 found.extend(
                     self.store.keys(&scope(UNDO_HISTORY, Some("")), &RowName::prefix(NAMESPACES, &root.key.name)),
@@ -88,7 +90,8 @@ impl UndoReader<'_> {
             }
         }
         let is_relevant = |name: RowName<'_>, revision: Revision| {
-            name.kind.is_deletion() && (revision.0 > root.revision || name.resource.starts_with("persistentvolume"))
+            let is_storage = name.resource.starts_with("persistentvolume") || name.resource == SNAPSHOT_CONTENTS;
+            name.kind.is_deletion() && (revision.0 > root.revision || is_storage)
         };
         found.retain(|(key, revision)| RowName::parse(&key.name).is_some_and(|name| is_relevant(name, *revision)));
         found

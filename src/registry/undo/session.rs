@@ -18,7 +18,7 @@ use crate::write::pipeline::Pipeline;
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
 use shoal_procedure::undo::entry::HistoryEntry;
-use shoal_procedure::undo::resources::{NAMESPACES, SECRETS};
+use shoal_procedure::undo::resources::{NAMESPACES, SECRETS, SNAPSHOT_CONTENTS, VOLUMES};
 
 const VOLUME_CONTROLLER: &str = "persistentvolume-controller";
 const STATEFUL_SET_CONTROLLER: &str = "statefulset-controller";
@@ -163,9 +163,9 @@ impl<'a> UndoSession<'a> {
         self.write_as(self.caller.identity.clone(), allowed, write).await
     }
 
-    /// Writes the PersistentVolume of the user's claim as the controller that provisioned it.
+    /// Writes the PersistentVolume of the user's claim, or the content of a snapshot, as the controller that created it.
     pub(super) async fn write_volume(&self, write: UndoWrite<'_>) -> Result<(), Status> {
-        debug_assert_eq!(write.target.resource.id, id::PERSISTENT_VOLUMES);
+        debug_assert!([VOLUMES, SNAPSHOT_CONTENTS].contains(&&*write.target.key().resource));
         self.write_as(Identity::controller(VOLUME_CONTROLLER), Ok(()), write).await
     }
 

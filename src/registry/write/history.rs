@@ -1,7 +1,7 @@
 //! Builds a write's entry in the undo history. The entry is one more operation of the write's own transaction, so it
 //! needs no sync of its own, and exists on every replica if and only if the write does.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use serde::Deserialize;
@@ -18,6 +18,7 @@ use shoal_plan::rights::controllers::CRD_CONTROLLER;
 use shoal_procedure::undo::edit::Edit;
 use shoal_procedure::undo::entry::{DeletionCause, EntryHeader, RowKind, RowName};
 use shoal_procedure::undo::retention::HistoryLimits;
+use shoal_procedure::undo::warning::UndoLimits;
 use shoal_procedure::undo::{resources, rules};
 use shoal_store::record::{UNDO_HISTORY, UNDO_SECRETS};
 use shoal_store::{Expect, Op, OpAction, Record, Store, level};
@@ -31,6 +32,7 @@ const GARBAGE_COLLECTOR: &str = "generic-garbage-collector";
 pub(crate) struct HistoryRecorder {
     pub limits: RwLock<Option<HistoryLimits>>,
     pub requires_purge_verb: AtomicBool,
+    pub max_volume_bytes: AtomicU64,
 }
 
 /// Marks a write as a step of an undo.
@@ -105,14 +107,20 @@ impl WriteContext<'_> {
             _ if namespace.as_ref().is_some_and(|namespace| namespace.is_terminating()) => DeletionCause::Namespace,
             Some(CRD_CONTROLLER) => DeletionCause::Definition,
             Some(GARBAGE_COLLECTOR) => DeletionCause::Owner,
-            Some(_) if key.is(id::PERSISTENT_VOLUMES) => DeletionCause::Owner,
+            Some(_) if matches!(&*key.resource, resources::VOLUMES | resources::SNAPSHOT_CONTENTS) => DeletionCause::Owner,
             _ => DeletionCause::Request,
         };
-        let is_restorable = record.decoded.get() != Some(false) && rules::is_restorable(&key.resource, object);
+        let is_finalized = self.store.level() >= level::CLOSED_DEFAULTS;
+        let is_restorable = record.decoded.get() != Some(false)
+            && (rules::is_restorable(&key.resource, object)
+                || (is_finalized && rules::needs_own_steps(&key.resource, object, cause)));
         if self.is_own_write() && !rules::records_own_deletion(&key.resource, cause, is_restorable) {
             return None;
         }
         let mut facts = rules::deletion_facts(&key.resource, object, cause);
+        // Older nodes would not rename an archive back.
+        facts.is_archived &= is_finalized;
+        facts.is_revision &= is_restorable;
         if let Some(namespace) = namespace.as_deref().filter(|_| cause == DeletionCause::Namespace && key.is(id::JOBS))
         {
             facts.is_finished = facts.is_finished && self.has_finished_before(record, object, namespace);
@@ -122,6 +130,34 @@ impl WriteContext<'_> {
         let kind = if cause == DeletionCause::Request { RowKind::Delete } else { RowKind::Cascade };
         let body: &[u8] = if is_restorable { &record.value } else { &[] };
         self.row(&key, kind, record.modified.0, &header, body)
+    }
+
+    /// The warnings for the first request of a user to delete `record`, if an undo cannot take that back.
+    pub fn deletion_warnings(
+        &self,
+        history: &HistoryRecorder,
+        record: &Record,
+        object: &Value,
+        orphans: bool,
+    ) -> Vec<String> {
+        let is_first = || self.recorded_key().is_some() && !is_terminating(record, object);
+        let Some(limits) = (*history.limits.read()).filter(|_| !self.is_own_write() && is_first()) else {
+            return Vec::new();
+        };
+        let list = |resource: &str, namespace: &str| {
+            let scope = Scope { resource: Some(resource.into()), namespace: Some(namespace.into()), name: None };
+            let records = self.store.list(&scope, None, None, 0).map_or_default(|page| page.records);
+            records.iter().filter_map(|record| parse(&record.value).ok()).collect()
+        };
+        let limits = UndoLimits {
+            is_enabled: !limits.keep.is_zero(),
+            has_history: self.store.level() >= level::PROCEDURES,
+            is_finalized: self.store.level() >= level::CLOSED_DEFAULTS,
+            max_volume_bytes: history.max_volume_bytes.load(Ordering::Relaxed),
+            get: &|key| parse(&self.store.get(key)?.value).ok(),
+            list: &list,
+        };
+        limits.warnings(&record.key.resource, object, orphans)
     }
 
     /// A terminating namespace loses its pods first, which ends the Jobs that were running. Times have only seconds, so

@@ -28,7 +28,7 @@ use crate::encode::{self, Encoded, at_revision, encode_with};
 use crate::errors::{MODIFIED, parse, store_failure};
 use crate::ingress_warnings::ingress_warnings;
 use crate::options::{DeleteOptions, WriteOptions};
-use crate::outcome::{Deleted, Written};
+use crate::outcome::{Deleted, Written, with_warnings};
 use crate::renewal::NodeLeases;
 use crate::restore_pause::pause_check;
 use crate::target::ResourceRef;
@@ -41,11 +41,12 @@ use shoal_kube::managed::versions::{VersionedWrite, has_other_managers};
 use shoal_kube::managed::{self, Writer};
 use shoal_kube::resource::id;
 use shoal_kube::status::{Reason, Status};
-use shoal_kube::strategy::{self, Deletion, Stamp};
+use shoal_kube::strategy::{self, Deletion, Propagation, Stamp};
 use shoal_kube::{default, no_effect, validate};
 use shoal_model::id::name_suffix;
 use shoal_model::{ObjectKey, Revision, Timestamp, Uid};
 use shoal_policy::matching::is_admission_configuration;
+use shoal_procedure::undo::warning::UNRECORDED;
 use shoal_store::record::is_undo;
 use shoal_store::{self as store, Expect, Op, OpAction, Record, Store, Txn};
 use shoal_view::{CheckedVersion, Stored as _};
@@ -200,13 +201,12 @@ impl<'a> Pipeline<'a> {
 
     /// `None` if the undo history omits this write.
     fn history_context<'c>(&'c self, name: &'c str, dry_run: bool) -> Option<WriteContext<'c>> {
-        (!dry_run && self.history.is_recording(self.store)).then(|| WriteContext {
-            store: self.store,
-            identity: &self.caller.identity,
-            target: ResourceRef { name, ..self.target },
-            now: self.world.clock.now(),
-            undoing: self.undoing,
-        })
+        (!dry_run && self.history.is_recording(self.store)).then(|| self.write_context(name))
+    }
+
+    fn write_context<'c>(&'c self, name: &'c str) -> WriteContext<'c> {
+        let (target, now) = (ResourceRef { name, ..self.target }, self.world.clock.now());
+        WriteContext { store: self.store, identity: &self.caller.identity, target, now, undoing: self.undoing }
     }
 
     /// The change log's entry for a create or an update, if it gets one.
@@ -477,7 +477,7 @@ impl<'a> Pipeline<'a> {
         let key = target.key();
         let next = (!is_removed).then_some(checked);
         let revision = match self.commit_object(&key, version, next, guards, dry_run).await {
-            Ok(revision) => revision,
+            Ok((revision, _)) => revision,
             Err(error) if version.is_some() => return Err(self.commit_failure(&key, &error)),
             Err(error) => return Err(self.create_failure(&target, generate_name.as_deref(), &error)),
         };
@@ -527,7 +527,9 @@ impl<'a> Pipeline<'a> {
         let mut preconditions = options.preconditions.clone();
         preconditions.resource_version.take_if(|version| self.leases.version(record, version).is_some());
         target.check_preconditions(&object, &preconditions)?;
-        let warnings = self.admit_deletion(record, &object, &detached, options).await?;
+        let mut warnings = self.admit_deletion(record, &object, &detached, options).await?;
+        let orphans = options.propagation == Some(Propagation::Orphan);
+        warnings.extend(self.write_context(target.name).deletion_warnings(self.history, record, &object, orphans));
 
         let about = target.about(&object);
         let context = self.history_context(target.name, options.dry_run);
@@ -552,7 +554,8 @@ impl<'a> Pipeline<'a> {
             };
         guards.extend(entry);
         let committed = self.commit_object(&record.key, Some(record.modified), next, guards, options.dry_run).await;
-        let revision = committed.map_err(|error| self.commit_failure(&record.key, &error))?;
+        let (revision, lacks_history) = committed.map_err(|error| self.commit_failure(&record.key, &error))?;
+        warnings.extend(lacks_history.then(|| UNRECORDED.to_owned()));
         self.log_deletion(&object, revision, options);
         let value = match &marked {
             Some(encoded) => self.deletion_response(record, encoded.at(revision)).await?,
@@ -617,7 +620,7 @@ impl<'a> Pipeline<'a> {
     }
 
     /// Stores `next`, or else removes the object, if it is still at `version` or still absent.
-    /// A dry run returns that version, or zero.
+    /// A dry run returns that version, or zero. The flag is set if the history entry had to be left out.
     async fn commit_object(
         &self,
         key: &ObjectKey,
@@ -625,11 +628,11 @@ impl<'a> Pipeline<'a> {
         next: Option<Box<CheckedVersion>>,
         guards: Vec<Op>,
         dry_run: bool,
-    ) -> Result<Revision, store::Error> {
+    ) -> Result<(Revision, bool), store::Error> {
         if dry_run {
             let taken = || self.store.of(self.target.resource.storage()).get(key).map(|record| record.modified);
             let conflict = |actual| Err(store::Error::Conflict { key: key.clone(), actual: Some(actual) });
-            return version.map_or_else(|| taken().map_or(Ok(Revision(0)), conflict), Ok);
+            return version.map_or_else(|| taken().map_or(Ok(Revision(0)), conflict), Ok).map(|at| (at, false));
         }
         let put = next.as_ref().map(|next| OpAction::Put { value: next.json.clone(), splice: next.splice });
         let action = put.unwrap_or(OpAction::Delete);
@@ -643,8 +646,10 @@ impl<'a> Pipeline<'a> {
             ops.split_last().filter(|(last, _)| is_undo(&last.key.resource)).map(|(_, rest)| rest.to_vec());
         let committed = match (self.commit(ops).await, without_history) {
             // Nothing was written. History must not prevent a write, least of all a deletion that frees a full disk.
-            (Err(store::Error::DiskFull | store::Error::Invalid), Some(ops)) => self.commit(ops).await,
-            (committed, _) => committed,
+            (Err(store::Error::DiskFull | store::Error::Invalid), Some(ops)) => {
+                self.commit(ops).await.map(|revision| (revision, true))
+            }
+            (committed, _) => committed.map(|revision| (revision, false)),
         };
         committed.inspect_err(|_| CheckedVersion::withdraw(key))
     }
@@ -768,16 +773,6 @@ impl<'a> Pipeline<'a> {
 
     fn new_uid(&self) -> Uid {
         Uid::random(&mut self.world.entropy.fork())
-    }
-}
-
-/// Attaches the warnings of admission plugins to `result`. A rejection carries them too, one on each line.
-fn with_warnings<T>(result: Result<T, Status>, warnings: Warnings) -> Result<(T, Vec<String>), Status> {
-    let warnings = warnings.into_vec();
-    match result {
-        Ok(value) => Ok((value, warnings)),
-        Err(status) if warnings.is_empty() => Err(status),
-        Err(status) => Err(Status { warning: Some(warnings.join("\n")), ..status }),
     }
 }
 

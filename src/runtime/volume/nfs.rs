@@ -11,7 +11,7 @@ use super::persistent::unless_missing;
 use super::program::run_within;
 use super::{MountPaths, NodeVolume, Publication, PublishedVolume, VolumeDriver, VolumeUsage};
 use crate::{Error, mounts};
-use shoal_node::volume::ARCHIVE_ON_DELETE;
+use shoal_node::volume::{ARCHIVE_ON_DELETE, FROM_ARCHIVE};
 
 /// How long a server may take.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
@@ -26,10 +26,18 @@ cd /tmp
 "#;
 /// NFS volumes have no `fsGroup`, so every user may write. A default ACL overrides the umask; some servers refuse `chmod`.
 const CREATE_DIRECTORY: &str = r#"umask 0; mkdir -p "./$3"; chmod 777 "./$3" || true"#;
-/// A claim keeps its UID through an undo, so an archive of the same name may exist.
-const ARCHIVE_DIRECTORY: &str = r#"archive="./archived-$3"
-[ ! -e "$archive" ] || archive="$archive-$(date +%s)"
-[ ! -e "./$3" ] || exec mv -T "./$3" "$archive""#;
+/// Sets `last` to the newest archive of the directory. A claim keeps its UID through an undo, so there may be several.
+/// All but the first end with a time of ten digits.
+const FIND_ARCHIVE: &str = r#"last=
+for one in "./archived-$3" "./archived-$3"-??????????; do [ ! -e "$one" ] || last=$one; done
+"#;
+const ARCHIVE_DIRECTORY: &str = r#"[ ! -e "./$3" ] || exec mv -T "./$3" "./archived-$3${last:+-$(date +%s)}""#;
+/// Prints [`NO_ARCHIVE`] if neither the directory nor an archive exists. The listing proves that the export is readable.
+const RESTORE_ARCHIVE: &str = r#"[ ! -e "./$3" ] || exit 0
+[ -z "$last" ] || exec mv -T "$last" "./$3"
+ls -f >/dev/null
+echo none"#;
+const NO_ARCHIVE: &str = "none";
 const REMOVE_DIRECTORY: &str = r#"exec rm -rf "./$3""#;
 
 pub(super) struct NfsDriver;
@@ -37,12 +45,16 @@ pub(super) struct NfsDriver;
 #[async_trait]
 impl VolumeDriver for NfsDriver {
     async fn provision(&self, volume: &NodeVolume) -> Result<bool, Error> {
-        change_export(volume, CREATE_DIRECTORY).await.map(|()| false)
+        let script = if volume.attribute(FROM_ARCHIVE).is_empty() { CREATE_DIRECTORY } else { RESTORE_ARCHIVE };
+        if change_export(volume, script).await?.ends_with(NO_ARCHIVE) {
+            return Err(Error::NotFound(format!("the archive of {}", volume.attribute("path"))));
+        }
+        Ok(false)
     }
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Error> {
         let archives = volume.attribute(ARCHIVE_ON_DELETE) != "false";
-        change_export(volume, if archives { ARCHIVE_DIRECTORY } else { REMOVE_DIRECTORY }).await
+        change_export(volume, if archives { ARCHIVE_DIRECTORY } else { REMOVE_DIRECTORY }).await.map(drop)
     }
 
     async fn publish(&self, volume: &NodeVolume, publication: &Publication) -> Result<PublishedVolume, Error> {
@@ -79,17 +91,16 @@ impl VolumeDriver for NfsDriver {
     }
 }
 
-/// Runs `script` in the parent of the volume's directory, whose name is `$3`.
-async fn change_export(volume: &NodeVolume, script: &str) -> Result<(), Error> {
+/// Runs `script` in the parent of the volume's directory, whose name is `$3`. Returns its output.
+async fn change_export(volume: &NodeVolume, script: &str) -> Result<String, Error> {
     let (export, directory) = split_path(volume).map_err(Error::Config)?;
     let mut parent = volume.clone();
     parent.attributes.insert("path".to_owned(), export.to_owned());
     parent.mount_options.retain(|option| option != "ro");
     let (source, options) = arguments(&parent, false).map_err(Error::Config)?;
-    let script = format!("{ENTER_EXPORT}{script}");
+    let script = format!("{ENTER_EXPORT}{FIND_ARCHIVE}{script}");
     run_within(CHANGE_TIMEOUT, "unshare", &[&"--mount", &"sh", &"-c", &script, &"sh", &source, &options, &directory])
         .await
-        .map(drop)
         .map_err(failed)
 }
 
@@ -141,7 +152,7 @@ mod tests {
     #[test]
     fn archiving_can_be_repeated_and_keeps_an_earlier_archive() {
         let export = tempfile::tempdir().unwrap();
-        let archive = format!("cd \"$1\"\n{ARCHIVE_DIRECTORY}");
+        let archive = format!("cd \"$1\"\n{FIND_ARCHIVE}{ARCHIVE_DIRECTORY}");
         for name in ["first", "second"] {
             std::fs::create_dir_all(export.path().join("data").join(name)).unwrap();
             for _ in 0..2 {
@@ -150,6 +161,24 @@ mod tests {
         }
         assert!(export.path().join("archived-data/first").exists() && !export.path().join("data").exists());
         assert_eq!(std::fs::read_dir(export.path()).unwrap().count(), 2);
+    }
+
+    #[test]
+    fn the_newest_archive_is_renamed_back_once() {
+        let export = tempfile::tempdir().unwrap();
+        let run = |script: &str| {
+            let script = format!("cd \"$1\"\n{FIND_ARCHIVE}{script}");
+            super::super::program::run("sh", &[&"-ec", &script, &"sh", &export.path(), &"", &"data"]).unwrap()
+        };
+        std::fs::create_dir(export.path().join("archived-data-9-pvc-of-another-claim")).unwrap();
+        assert_eq!(run(RESTORE_ARCHIVE), NO_ARCHIVE);
+        for path in ["archived-data-1700000000/older", "data/newest"] {
+            std::fs::create_dir_all(export.path().join(path)).unwrap();
+        }
+        run(ARCHIVE_DIRECTORY);
+        assert!(!export.path().join("data").exists());
+        assert_eq!([run(RESTORE_ARCHIVE), run(RESTORE_ARCHIVE)], ["", ""]);
+        assert!(["data/newest", "archived-data-1700000000/older"].iter().all(|path| export.path().join(path).exists()));
     }
 
     #[test]

@@ -172,4 +172,7 @@ fn nfs_class_gives_each_claim_a_shared_directory() {
     let left: Vec<_> = std::fs::read_dir(export.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
     assert_eq!(left, [export.path().join(format!("archived-default-data-{volume}"))]);
     assert_eq!(std::fs::read_to_string(left[0].join("row")).unwrap(), "kept\n");
+    node.shoal(&["undo", "pvc/data"]);
+    node.apply(&user("reader", CLAIMED, MOUNTED));
+    assert_eq!(says(&node, "reader", "cat /data/row"), "kept");
 }

@@ -80,10 +80,20 @@ fn snapshot_and_clone_of_a_busy_directory_are_consistent() {
     node.apply(&claim("huge", "1Ei", ""));
     node.eventually(&["describe", "pvc", "huge"], |events| events.contains("exceed the size of the data disk"));
 
-    let data = node.kubeconfig().with_file_name("volumes").join(".snapshots").join(content);
+    let data = node.kubeconfig().with_file_name("volumes").join(".snapshots").join(&content);
     assert!(data.join("data/m").exists());
+    let rows = std::fs::read(data.join("data/a")).unwrap();
     node.kubectl(&["delete", "vs", "first"]);
     assert!(!data.exists());
+
+    node.shoal(&["undo", "volumesnapshot/first"]);
+    node.kubectl(&["wait", "--for=jsonpath={.status.readyToUse}=true", "vs/first"]);
+    assert_eq!(std::fs::read(data.join("data/a")).unwrap(), rows, "the volume was not copied again");
+    node.kubectl(&["delete", "vs", "first"]);
+    let trashed = node.kubeconfig().with_file_name("volumes").join(".trash").join(&content);
+    assert!(trashed.exists());
+    node.shoal(&["undo", "--purge", "volumesnapshot/first"]);
+    node.eventually(&["get", "pv", "-o=name"], |names| !names.contains(&content) && !trashed.exists());
 }
 
 #[test]

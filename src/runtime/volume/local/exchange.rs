@@ -210,7 +210,7 @@ impl LocalVolumes {
     }
 
     /// Runs `job` to its end on a blocking thread, with the volume's slot and its path.
-    async fn with_slot<T: Send + 'static>(
+    pub(super) async fn with_slot<T: Send + 'static>(
         self: &Arc<Self>,
         volume: &NodeVolume,
         job: impl FnOnce(&Self, TrashSlot, &NodeVolume, &Path) -> io::Result<T> + Send + 'static,

@@ -3,6 +3,7 @@
 //! ```text
 //! <volumes>/.snapshots/<id>/data[.img]      the copy
 //! <volumes>/.snapshots/<id>/snapshot.json   written last and removed first, so the copy is complete while it exists
+//! <volumes>/.trash/<id>                     the whole directory, after its deletion
 //! ```
 
 use std::fs::{self, File};
@@ -14,6 +15,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::contents::LocalVolumes;
+use super::exchange::TrashRequest;
+use super::label;
+use super::trash::TRASH_AREA;
+use super::trash_entry::{TrashEntry, TrashNote};
 use crate::clock::uptime;
 use crate::container::name_of_pod;
 use crate::error::Error;
@@ -21,6 +26,7 @@ use crate::volume::persistent::{unless_missing, write_durably};
 use shoal_model::Timestamp;
 use shoal_node::volume::NodeVolume;
 use shoal_procedure::copies::CopyLabel;
+use shoal_procedure::copies::deletion::{DeletionCause, Disposal};
 use shoal_world::task::spawn_blocking;
 
 /// The origin of a snapshot or a clone is this and the name of its source.
@@ -111,6 +117,46 @@ impl LocalSnapshots {
         self.0.remove(&directory).await
     }
 
+    /// Like [`Self::delete`], but a complete snapshot goes to the trash if that is enabled and the disk has space.
+    pub async fn move_to_trash(&self, id: &str, request: TrashRequest) -> Result<(), Error> {
+        let directory = self.directory(id)?;
+        let key = trash_key(id);
+        let moved = self.0.with_slot(&key, move |volumes, slot, key, _| {
+            if !volumes.trash().is_enabled() || !directory.join(MANIFEST).try_exists()? {
+                return Ok(());
+            }
+            let cause = DeletionCause::Released { fits_trash: !volumes.is_below_threshold() };
+            if cause.disposal() != Some(Disposal::Trash) {
+                volumes.trash().report_eviction(&key.handle, &request.claim, "the node's disk is almost full");
+                return Ok(());
+            }
+            volumes.area(TRASH_AREA)?;
+            let stale = slot.last()?;
+            stale.discard()?;
+            let note = TrashNote { deleted_at: request.now, claim: request.claim, ..TrashNote::default() };
+            label::move_data(&directory, &TrashEntry::create(stale.base, note)?.base, None)
+        });
+        moved.await?;
+        self.0.trash().notify();
+        self.delete(id).await
+    }
+
+    /// Takes a snapshot back from the trash, unless it exists. `None` if the trash does not have it either.
+    pub async fn recover(&self, id: &str) -> Result<Option<SnapshotManifest>, Error> {
+        let directory = self.directory(id)?;
+        let key = trash_key(id);
+        let moved = self.0.with_slot(&key, move |volumes, slot, _, _| {
+            let entry = slot.last()?;
+            if let Some(data) = &entry.data {
+                volumes.area(AREA)?;
+                label::move_data(data, &directory, None)?;
+            }
+            entry.discard()
+        });
+        moved.await?;
+        self.find(id).await
+    }
+
     /// Copies a snapshot to the staged path of `volume`, and returns that path.
     pub async fn stage_restore(&self, id: &str, volume: &NodeVolume) -> Result<PathBuf, Error> {
         let missing = || Error::Config(format!("the data of snapshot {id} is not on this node"));
@@ -168,6 +214,11 @@ fn check_format(is_image: bool, volume: &NodeVolume) -> Result<(), Error> {
     Err(Error::Config(format!(
         "the source is {format}; create the claim again with the source's volumeMode and a StorageClass {class} enforce: loop"
     )))
+}
+
+/// The trash keeps a snapshot like a volume whose name is the snapshot's ID.
+fn trash_key(id: &str) -> NodeVolume {
+    NodeVolume { handle: id.to_owned(), ..NodeVolume::default() }
 }
 
 fn data_name(is_image: bool) -> &'static str {

@@ -221,3 +221,25 @@ async fn inventory_shows_one_identity_for_all_copies_of_the_data() {
     );
     assert!(copies.iter().all(|copy| copy.data == copies[0].data));
 }
+
+#[tokio::test]
+async fn deleted_snapshot_returns_from_the_trash_until_it_is_purged() {
+    let disk = Disk::new().await;
+    let snapshots = LocalSnapshots(Arc::clone(&disk.volumes));
+    let taken = snapshots.take("s", &disk.volume, Timestamp(1)).await.unwrap();
+    disk.restore("second", false).await.unwrap();
+    // Each step is repeated, as after a crash before its report.
+    for _ in 0..2 {
+        snapshots.move_to_trash("s", request()).await.unwrap();
+        assert_eq!(snapshots.find("s").await, Ok(None));
+    }
+    for _ in 0..2 {
+        assert_eq!(snapshots.recover("s").await, Ok(Some(taken.clone())));
+    }
+    let staged = snapshots.stage_restore("s", &disk.volume).await.unwrap();
+    assert_eq!(fs::read_to_string(staged.join("rows")).unwrap(), "first");
+
+    snapshots.move_to_trash("s", request()).await.unwrap();
+    disk.volumes.purge(&NodeVolume { handle: "s".to_owned(), ..disk.volume.clone() }, None).await.unwrap();
+    assert_eq!(snapshots.recover("s").await, Ok(None));
+}
