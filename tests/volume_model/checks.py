@@ -18,10 +18,10 @@ def require(condition, check, detail):
         raise Violation(check, detail)
 
 
-def wait_for(what, probe):
+def wait_for(what, probe, timeout_seconds=TIMEOUT_SECONDS, max_delay=0.5):
     """Returns the first true result of `probe`. An OSError, such as that of a restarting API server, is retried."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    delay = 0.02
+    deadline = time.monotonic() + timeout_seconds
+    delay = min(0.02, max_delay)
     while True:
         try:
             if result := probe():
@@ -30,4 +30,9 @@ def wait_for(what, probe):
             result = error
         require(time.monotonic() < deadline, "progress", f"timed out waiting for {what}; last result: {result}")
         time.sleep(delay)
-        delay = min(delay * 1.5, 0.5)
+        delay = min(delay * 1.5, max_delay)
+
+
+def poll(what, probe):
+    """Like `wait_for`, for a state that lasts only milliseconds."""
+    wait_for(what, probe, max_delay=0.001)

@@ -1,6 +1,7 @@
 """Real nodes, each with a network namespace that has no route out, and a small disk for its volumes."""
 
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -15,7 +16,8 @@ from checks import TIMEOUT_SECONDS, require, wait_for
 from api import Api
 
 PASSPHRASE = "not-a-real-passphrase"
-# n1 is the only voter.
+# The only voter, and the other node.
+LEADER, WORKER = "n1", "n2"
 FILE_SYSTEMS = {"n1": "mkfs.ext4 -q -m0 -b4096 -I256", "n2": "mkfs.xfs -q -s size=512"}
 ISOLATED = "VOLUME_MODEL_IS_ISOLATED"
 
@@ -86,16 +88,19 @@ class Cluster:
     def restart(self, name):
         self.nodes[name].kill()
         self.nodes[name].start()
-        wait_for("all nodes", lambda: all(node.is_ready() for node in self.nodes.values()))
+        self.wait_until_ready()
+
+    def wait_until_ready(self):
+        wait_for("all nodes", lambda: all(node.is_off or node.is_ready() for node in self.nodes.values()))
 
     def run(self, *arguments, prefix=(), kill=None):
-        """Runs `shoal`. `kill` is a node, and the seconds after which it is killed and started again."""
+        """Runs `shoal`. `kill` is a node, which is killed and started again, and a wait that gets the process."""
         command, began = [*prefix, self.binary, *map(str, arguments)], time.monotonic()
         self.transcript.append(f"$ {' '.join(command)}")
         pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         process = subprocess.Popen(command, env=self.environment, errors="replace", **pipes)
         if kill:
-            time.sleep(kill[1])
+            kill[1](process)
             self.restart(kill[0])
         try:
             output, errors = process.communicate(timeout=TIMEOUT_SECONDS)
@@ -107,6 +112,10 @@ class Cluster:
         require(process.returncode != -signal.SIGKILL, "progress", f"shoal {arguments[0]} did not end")
         require(process.returncode in (0, 1), "message", f"exit code {process.returncode}: {errors}")
         return subprocess.CompletedProcess(command, process.returncode, output, errors)
+
+    @staticmethod
+    def has_output(process):
+        return select.select([process.stdout, process.stderr], [], [], 0)[0]
 
     def succeed(self, *arguments, prefix=()):
         result = self.run(*arguments, prefix=prefix)
@@ -124,6 +133,7 @@ class Cluster:
 class Node:
     def __init__(self, cluster, name):
         self.cluster, self.name, self.process = cluster, name, None
+        self.is_off = True
         self.address = f"192.0.2.{name[1:]}"
         self.prefix = ["nsenter", f"--net=/run/netns/{name}"]
         self.data = cluster.work / name
@@ -143,10 +153,15 @@ class Node:
         with self.log.open("a") as log:
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
             self.process = subprocess.Popen(command, env=self.cluster.environment, **streams)
+        self.is_off = False
 
     def kill(self):
         self.process.kill()
         self.process.wait()
+
+    def power_off(self):
+        self.kill()
+        self.is_off = True
 
     def is_ready(self):
         require(self.process.poll() is None, "progress", f"node {self.name} has exited")

@@ -39,6 +39,14 @@ class Volume:
     copies: list[Copy] = field(default_factory=list)
     # The nodes of the deletions in the history.
     deleted_on: set[str] = field(default_factory=set)
+    # The data of its automatic copy, once a step has waited for that.
+    copied: dict | None = None
+    # The data that a rescue has left on the former node, by node.
+    left_behind: dict[str, dict] = field(default_factory=dict)
+
+    def rescue(self, node):
+        self.left_behind[self.node] = self.tree
+        self.tree, self.node = self.copied, node
 
     def install(self, tree, node):
         if self.tree and self.fits_trash:

@@ -20,6 +20,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("shoal", type=os.path.abspath, help="the binary")
     parser.add_argument("seeds", type=int, nargs="+")
+    parser.add_argument("--rescue", action="store_true", help="start each seed with automatic copies and a rescue")
     parser.add_argument("--fault", help="a planted fault, which must break the check that --check names")
     parser.add_argument("--check")
     parser.add_argument("--verbose", action="store_true", help="print the commands of the seeds that pass too")
@@ -47,10 +48,11 @@ def run_seeds(cluster, options):
     for seed in options.seeds:
         bucket.objects, cluster.transcript, began = dict(repository), [], time.monotonic()
         try:
-            steps = run_seed(cluster, bucket, seed)
+            steps = run_seed(cluster, bucket, seed, options.rescue)
         except Exception:
             fault = f" --fault {options.fault}" if options.fault else ""
-            cluster.transcript.append(f"to repeat it: {sys.argv[0]} {options.shoal} {seed}{fault}")
+            rescue = " --rescue" if options.rescue else ""
+            cluster.transcript.append(f"to repeat it: {sys.argv[0]} {options.shoal} {seed}{rescue}{fault}")
             raise
         if options.verbose:
             print(*cluster.transcript, sep="\n")

@@ -16,15 +16,16 @@ TRASH_BYTES = 32 << 20
 
 
 class Scenario:
-    def __init__(self, cluster, bucket, seed, rng):
+    def __init__(self, cluster, bucket, seed, rng, first_node=None):
         self.cluster, self.api, self.bucket, self.rng = cluster, cluster.api, bucket, rng
         self.repository = [bucket.location, "--passphrase-file", cluster.passphrase]
         # The fault of the current step, and the node that it affects.
         self.fault, self.victim = None, None
-        self.oracle = Oracle([self.create_volume(f"s{seed}-a", False), self.create_volume(f"s{seed}-b", seed % 2 == 0)])
+        first = self.create_volume(f"s{seed}-a", False, first_node)
+        self.oracle = Oracle([first, self.create_volume(f"s{seed}-b", seed % 2 == 0)])
 
-    def create_volume(self, namespace, is_image):
-        node = self.rng.choice(list(self.cluster.nodes))
+    def create_volume(self, namespace, is_image, node=None):
+        node = node or self.rng.choice(list(self.cluster.nodes))
         self.api.create_namespace(namespace)
         volume = Volume(namespace, self.api.create_claim(namespace, "data", node, is_image), node, is_image)
         wait_for(f"the data of {volume.name}", self.path(volume).exists)
@@ -62,7 +63,10 @@ class Scenario:
             self.cluster.restart(self.victim)
 
     def attempt(self, *arguments):
-        kill = (self.victim, self.rng.uniform(0, 0.6)) if self.fault == "kill" else None
+        kill = None
+        if self.fault == "kill":
+            delay = self.rng.uniform(0, 0.6)
+            kill = self.victim, lambda _process: time.sleep(delay)
         with self.disturbed():
             return self.cluster.run(*arguments, kill=kill)
 
@@ -101,7 +105,7 @@ class Scenario:
             found = node.copies()
             for volume in self.oracle.volumes:
                 path = node.path(volume.name, volume.is_image)
-                expected = volume.tree if volume.node == name else None
+                expected = volume.tree if volume.node == name else volume.left_behind.get(name)
                 trees.require_equal(found.pop(path, None) or trees.read(path), expected, "exact", str(path))
             others = list(found.values())
             for volume in self.oracle.volumes:

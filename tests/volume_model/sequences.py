@@ -5,7 +5,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import backup_steps
+import copy_steps
 import volume_steps
+from cluster import WORKER
 from scenario import Scenario
 
 RANDOM_STEPS = 10
@@ -63,6 +65,13 @@ OPERATIONS = {
         Operation(backup_steps.restore, 3, is_saved, ALL_FAULTS),
         Operation(backup_steps.restore_newest, 2, is_saved, ALL_FAULTS),
         Operation(backup_steps.restore_cluster, 2, backup_steps.cluster_backups, ALL_FAULTS),
+        # Only `rescue_steps` chooses these.
+        Operation(copy_steps.copy, 0, always),
+        Operation(copy_steps.power_off, 0, always),
+        Operation(copy_steps.rescue, 0, always),
+        Operation(copy_steps.power_on, 0, always),
+        Operation(copy_steps.remove_orphans, 0, always),
+        Operation(copy_steps.restore_copy, 0, always),
     ]
 }
 
@@ -78,16 +87,28 @@ THEMES = [
 ]
 
 
-def run_seed(cluster, bucket, seed):
+def rescue_steps(seed):
+    """Copies the volumes, loses a machine and gets it back. Six consecutive seeds have every fault of a rescue."""
+    # A full holder takes minutes to be reported and to be tried again.
+    copy = "copy:fill" if seed % 10 == 0 else "copy:kill" if seed % 2 else "copy"
+    rescue = ("", *copy_steps.MOMENTS, "fill")[seed % 6]
+    restore = ("", "planned", "staged", "installed")[seed // 2 % 4]
+    damage = "lose_volume" if seed % 3 == 0 else "write"
+    loss = f"write other.write power_off rescue:{rescue} power_on remove_orphans"
+    return f"{copy} {loss} {damage} restore_copy:{restore}".split()
+
+
+def run_seed(cluster, bucket, seed, has_rescue):
     """Returns the steps that ran."""
     rng = random.Random(seed)
-    scenario = Scenario(cluster, bucket, seed, rng)
+    scenario = Scenario(cluster, bucket, seed, rng, WORKER if has_rescue else None)
     steps = [None] * RANDOM_STEPS
     # The first seeds start with their theme, so that a short run has all of its steps.
     start = rng.randrange(RANDOM_STEPS // 2) if seed >= len(THEMES) else 0
     steps[start:start] = THEMES[seed % len(THEMES)].split()
+    first_steps = rescue_steps(seed) if has_rescue else []
     done = []
-    for index, step in enumerate([*steps, "list_copies"]):
+    for index, step in enumerate([*first_steps, *steps, "list_copies"], -len(first_steps)):
         # A step's choices do not depend on how many random numbers the earlier steps have used.
         scenario.rng = random.Random(f"{seed}/{index}")
         name, volume, scenario.fault = choose(scenario.oracle, scenario.rng, step)
