@@ -71,6 +71,8 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
     wait_for_status(holder, "shoal volume rescue --node a");
     let refusal = holder.try_shoal(&["leave", &holder.name]).expect_err("the node must stay");
     assert!(refusal.contains("no live majority"), "{refusal}");
+    let refusal = holder.local(&["down", "--purge"]).expect_err("nobody has confirmed it");
+    assert!(refusal.contains("which may be their last") && refusal.contains(&volume), "{refusal}");
     let refusal = rescue(holder, &[]).expect_err("nobody has confirmed it");
     assert!(refusal.contains("--yes") && refusal.contains("switched off"), "{refusal}");
     let generation = holder.field("statefulset/db", ".metadata.generation");
@@ -98,7 +100,8 @@ fn copies(api: &Machine, kind: &str) -> Result<Vec<Value>, String> {
 
 fn wait_for_status(api: &Machine, text: &str) -> String {
     wait_until(text, PATIENCE, || {
-        let status = api.try_shoal(&["status"])?;
+        // The exit code is 1 while the status is degraded.
+        let status = api.try_shoal(&["status"]).unwrap_or_else(|printed| printed);
         if status.contains(text) { Ok(status) } else { Err(status) }
     })
 }

@@ -66,7 +66,16 @@ pub fn volumes(settings: &NodeSettings) -> Vec<String> {
         let claim = claim.map(|claim| format!(" (PVC {}/{})", text(claim, "/namespace"), text(claim, "/name")));
         format!("local volume {name}{} and all data in it", claim.unwrap_or_default())
     });
-    volumes.collect()
+    volumes.chain(held_copies(settings).filter(|_| files.contains(".copies"))).collect()
+}
+
+/// `shoal leave` has checked that a node that left has no last copy.
+fn held_copies(settings: &NodeSettings) -> Option<String> {
+    let root = settings.data.join("volumes/.copies");
+    let held = names_in(&root).into_iter().flat_map(|repository| names_in(&root.join(repository).join("volumes")));
+    let held: Vec<String> = held.collect();
+    (!held.is_empty() && !crate::leave::has_left(&settings.data))
+        .then(|| format!("the copies of other nodes' volumes, which may be their last: {}", abbreviate(&held)))
 }
 
 /// Warns that a purge deletes pushed images. It reads only the disk, because the node may be stopped or removed.

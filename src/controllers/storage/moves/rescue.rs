@@ -46,7 +46,10 @@ pub fn plan(
 ) -> Result<Vec<Vec<RescuedVolume>>, String> {
     let names: Vec<String> = match scope {
         RescueScope::Node(node) if (facts.is_up)(node) => {
-            return Err(format!("node {node} is up; `shoal drain {node}` moves its volumes without any loss"));
+            return Err(format!(
+                "node {node} is up: `shoal drain {node}` moves its volumes without any loss, and `shoal volume restore` \
+                 brings back data that it has lost"
+            ));
         }
         RescueScope::Node(node) => {
             let own = volumes(snapshot).filter(|volume| volume.home.as_ref() == Some(node));

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::preflight::obstacles;
+use super::rescue::{self, RescueFacts};
 use super::status::{evacuate, status};
 use super::stored::{self, StoredMove};
 use crate::scheduler::Scheduler;
@@ -14,6 +15,7 @@ use shoal_model::{ObjectKey, Revision};
 use shoal_plan::storage::disk_size::{DISK_BYTES, SPARE_BYTES};
 use shoal_plan::storage::local;
 use shoal_plan::storage::moves::{self, EvacuationStep, MoveState};
+use shoal_plan::storage::rescue::{AutomaticCopy, RescueScope, RescuedVolume};
 use shoal_procedure::volume_move::record::{MoveProgress, MoveReport};
 
 const READY: MoveProgress = MoveProgress::Ready { pass_ms: 1 };
@@ -284,4 +286,53 @@ fn move_is_refused_for_a_pinned_claim() {
     request(&mut cluster, "x", Some("b"));
     let (state, _, detail) = state(&cluster, "x");
     assert!(state == MoveState::Failed && detail.contains("local.shoal.dev/pinned"), "{detail}");
+}
+
+/// Node `a` is down, and `c` holds all copies.
+fn plan_rescue(cluster: &mut TestCluster, scope: &RescueScope) -> Vec<Vec<RescuedVolume>> {
+    cluster.set_node_ready("a", "Unknown");
+    let copy_of = |_: &str| Some(AutomaticCopy { holder: "c".into(), ..AutomaticCopy::default() });
+    let facts = RescueFacts { is_up: &|node| node != "a", copy_of: &copy_of, spare_bytes: &|_| 1 };
+    rescue::plan(scope, &cluster.snapshot, &facts).unwrap()
+}
+
+#[test]
+fn rescue_releases_a_pod_only_after_all_its_volumes_and_recreates_a_bare_one() {
+    let mut bare = user("bare", &["z"]);
+    bare["metadata"]["ownerReferences"] = json!([]);
+    let mut cluster = cluster(&["x", "y", "z"], &[user("p", &["x", "y"]), bare, user("stateless", &[])]);
+    let groups = plan_rescue(&mut cluster, &RescueScope::Node("a".into()));
+    let targets = |group: &Vec<RescuedVolume>| group.iter().flat_map(|one| [&*one.volume, &*one.target]).collect();
+    assert_eq!(groups.iter().map(targets).collect::<Vec<String>>(), ["xcyc", "zc"]);
+    for (volume, left) in [("x", "bare p stateless"), ("y", "bare stateless"), ("z", "stateless")] {
+        let object = cluster.snapshot.get(&stored::key(volume)).unwrap();
+        let [assign, _] = rescue::commit(object, "c", &cluster.snapshot, cluster.now).unwrap();
+        cluster.apply(assign);
+        for command in rescue::release_pods("a", &cluster.snapshot) {
+            cluster.apply(command);
+        }
+        assert_eq!(cluster.snapshot.pods_on("a").map(|pod| &*pod.key.name).collect::<Vec<_>>().join(" "), left);
+        assert_eq!(state(&cluster, volume).1, "c");
+    }
+    settle(&mut cluster);
+    assert_eq!(cluster.value(&pod_key("bare"))["spec"]["nodeName"], "c");
+}
+
+#[test]
+fn rescue_goes_where_the_pod_fits_and_leaves_a_pod_with_host_data_alone() {
+    let (mut tied, mut mixed) = (user("tied", &["x"]), user("mixed", &["y"]));
+    tied["spec"]["nodeSelector"] = json!({ "disk": "fast" });
+    mixed["spec"]["volumes"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({ "name": "h", "hostPath": { "path": "/srv/photos" } }));
+    mixed["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": "h", "mountPath": "/photos" }]);
+    let mut cluster = cluster(&["x", "y"], &[tied, mixed]);
+    let planned = plan_rescue(&mut cluster, &RescueScope::Node("a".into())).concat();
+    assert!(planned[0].warning.as_ref().unwrap().contains("fits on no other node") && planned[0].target == "c");
+    assert!(planned[1].error.as_ref().unwrap().contains("/srv/photos"));
+    assert_eq!(plan_rescue(&mut cluster, &RescueScope::Volume("y".into())).concat()[0].error, None);
+    cluster.edit(&ObjectKey::new(id::NODES, "", "b"), |node| node["metadata"]["labels"]["disk"] = "fast".into());
+    let planned = plan_rescue(&mut cluster, &RescueScope::Volume("x".into())).concat();
+    assert_eq!((&*planned[0].target, &planned[0].warning), ("b", &None));
 }

@@ -108,6 +108,8 @@ pub struct CopyAttempt {
     pub problem: Option<String>,
     /// The holders that had no room for it since its last copy.
     pub full: BTreeSet<String>,
+    /// The volume's node. On another one, it starts without a history.
+    node: Option<String>,
 }
 
 /// One piece of work on a holder.
@@ -168,7 +170,9 @@ impl CopyState {
     /// Forgets what no longer exists, and notes the deleted volumes.
     pub fn observe(&mut self, view: &CopyView) {
         self.disks.retain(|node, _| view.nodes.contains_key(node));
-        self.attempts.retain(|volume, _| view.volumes.contains_key(volume));
+        self.attempts.retain(|name, attempt| {
+            view.volumes.get(name).is_some_and(|volume| *attempt.node.get_or_insert(volume.node.clone()) == volume.node)
+        });
         let held = self.disks.values().flat_map(|disk| disk.copies.keys());
         let deleted = held.filter(|volume| !view.is_enabled || !view.volumes.contains_key(*volume));
         let since = |volume: &String| (volume.clone(), self.deleted.get(volume).copied().unwrap_or(view.now));

@@ -174,7 +174,9 @@ fn failed_freeze_counts_against_the_budget_and_is_reported_at_once() {
 fn rescued_volume_keeps_its_copy_until_another_node_has_one() {
     let mut cluster = Cluster::new();
     cluster.copy("b", CopyCost::default());
+    cluster.fail("b", CopyCost { took: Duration::ZERO, frozen_for: Duration::from_secs(5) }, false);
     cluster.set_up("a", false);
+    cluster.wait(0);
     let advice = cluster.state.report(&cluster.view).reasons(None);
     assert!(advice[0].ends_with("`shoal volume rescue --node a`"), "{advice:?}");
     cluster.add("db", "b");
