@@ -110,7 +110,8 @@ function Outcome({ node, progress: { volumes, isFinal } }: { node: string; progr
           <Notice health="failed" title={text} />
         ) : (
           <Notice health="healthy" title={text}>
-            If the machine does not come back, remove its node with <code>shoal leave {node} --force</code>
+            If the machine does not come back, remove its node with <code>shoal leave {node} --force</code>. That gives
+            up any newer data on its disk.
           </Notice>
         )}
       </div>
