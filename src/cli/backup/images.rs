@@ -55,8 +55,10 @@ impl<'a> ImageRestore<'a> {
         // The restore of one namespace retains its UID.
         for catalog in current.images.iter().filter(|_| flags.client.namespace.is_none()) {
             // The catalog of a deleted namespace gives way to the namespace that has its name now.
-            let is_latest = current.namespaces.get(&catalog.owner.namespace).is_none_or(|uid| *uid == catalog.owner.uid);
-            if is_latest && saved.namespaces.get(&catalog.owner.namespace).is_some_and(|uid| *uid != catalog.owner.uid) {
+            let is_latest =
+                current.namespaces.get(&catalog.owner.namespace).is_none_or(|uid| *uid == catalog.owner.uid);
+            if is_latest && saved.namespaces.get(&catalog.owner.namespace).is_some_and(|uid| *uid != catalog.owner.uid)
+            {
                 self.carried.insert(catalog.owner.namespace.clone(), catalog.clone());
             }
         }

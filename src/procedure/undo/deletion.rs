@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::entry::{DeletionCause, HistoryEntry};
-use super::resources::{CLAIMS, DEFINITIONS, FROM_TRASH, NAMESPACES, SNAPSHOT_CONTENTS, SNAPSHOTS, VOLUMES, cluster_key};
+use super::resources::{
+    CLAIMS, DEFINITIONS, FROM_TRASH, NAMESPACES, SNAPSHOT_CONTENTS, SNAPSHOTS, VOLUMES, cluster_key,
+};
 use super::view::UndoView;
 use crate::copies::TrashSelector;
 use shoal_model::{CollectTree as _, ObjectKey, Timestamp};

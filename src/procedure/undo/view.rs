@@ -89,7 +89,9 @@ impl LiveObject {
 impl LiveVolume {
     pub fn of(volume: &Value) -> Self {
         let content = match annotation(volume, VOLUME_STATE) {
-            _ if text(volume, "/spec/csi/driver") != LOCAL_DRIVER && !is_provisioned_nfs(volume) => VolumeContent::Present,
+            _ if text(volume, "/spec/csi/driver") != LOCAL_DRIVER && !is_provisioned_nfs(volume) => {
+                VolumeContent::Present
+            }
             Some("provisioned") => VolumeContent::Present,
             Some("deleted") => VolumeContent::Gone,
             _ => VolumeContent::Pending,

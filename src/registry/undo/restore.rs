@@ -139,7 +139,9 @@ impl Restoration<'_> {
         match progress {
             Some(MemberProgress::NameTaken) => Err(refuse(NAME_TAKEN)),
             Some(MemberProgress::Next(
-                action @ (RestoreAction::Create | RestoreAction::CreateEmptyClaim | RestoreAction::CreateSnapshotContent),
+                action @ (RestoreAction::Create
+                | RestoreAction::CreateEmptyClaim
+                | RestoreAction::CreateSnapshotContent),
             )) => {
                 let namespace = self.session.registry.store().get(&ObjectKey::new(id::NAMESPACES, "", &key.namespace));
                 if !key.namespace.is_empty() && namespace.is_none_or(|namespace| namespace.is_terminating()) {

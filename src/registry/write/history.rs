@@ -107,7 +107,9 @@ impl WriteContext<'_> {
             _ if namespace.as_ref().is_some_and(|namespace| namespace.is_terminating()) => DeletionCause::Namespace,
             Some(CRD_CONTROLLER) => DeletionCause::Definition,
             Some(GARBAGE_COLLECTOR) => DeletionCause::Owner,
-            Some(_) if matches!(&*key.resource, resources::VOLUMES | resources::SNAPSHOT_CONTENTS) => DeletionCause::Owner,
+            Some(_) if matches!(&*key.resource, resources::VOLUMES | resources::SNAPSHOT_CONTENTS) => {
+                DeletionCause::Owner
+            }
             _ => DeletionCause::Request,
         };
         let is_finalized = self.store.level() >= level::CLOSED_DEFAULTS;
