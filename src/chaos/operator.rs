@@ -1,7 +1,7 @@
 //! A scenario in which an operator works on a cluster while machines are lost and return.
 //!
-//! `plan` derives the steps from a seed. `actions`, `faults` and `steady` execute them on a `site`. `clients` and
-//! `observe` record a `history`, which `check` judges.
+//! `plan` derives the steps from a seed. `actions`, `faults`, `rescue` and `steady` execute them on a `site`.
+//! `clients` and `observe` record a `history`, which `check` judges.
 
 mod actions;
 mod check;
@@ -11,6 +11,7 @@ mod history;
 mod manifests;
 mod observe;
 mod plan;
+mod rescue;
 mod site;
 mod steady;
 
@@ -47,7 +48,11 @@ pub async fn run(
     flags: &ChaosRunFlags,
 ) -> Result<OperatorReport, Failure> {
     let seed = flags.seed.unwrap_or(1);
-    let steps = plan::steps(seed, operator.episodes);
+    let mut steps = plan::steps(seed, operator.episodes);
+    // A cluster with the old release makes no copies.
+    steps.retain(|step| {
+        flags.old_binary.is_none() || !matches!(step, OperatorStep::AwaitCopy | OperatorStep::Rescue(_))
+    });
     eprintln!("{}, seed {seed}: {steps:?}", scenario.name);
     let default_logs = std::env::temp_dir().join(format!("shoal-chaos-{}-logs", std::process::id()));
     let logs = flags.logs.clone().unwrap_or(default_logs);
@@ -97,6 +102,8 @@ async fn execute(site: &mut OperatedCluster, step: OperatorStep) -> Result<(), F
         OperatorStep::Demote(subject) => actions::demote(site, subject).await,
         OperatorStep::Promote => actions::promote(site).await,
         OperatorStep::Upgrade => actions::upgrade(site).await,
+        OperatorStep::AwaitCopy => rescue::await_copy(site).await,
+        OperatorStep::Rescue(kill) => rescue::rescue(site, kill).await,
         OperatorStep::PowerOff(subject) => faults::power_off(site, subject).await,
         OperatorStep::LoseQuorum(survivor) => faults::lose_quorum(site, survivor).await,
         OperatorStep::Cut(subject) => faults::cut(site, subject).await,

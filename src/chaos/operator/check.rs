@@ -6,7 +6,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::history::{ApiRow, CensusView, NamedLoss, OperatorHistory, PodWrite};
+use super::history::{ApiRow, CensusView, NamedLoss, OperatorHistory, PodWrite, RescueLoss};
 use super::manifests::{DATABASE, WRITERS};
 use crate::check::Verdict;
 
@@ -88,13 +88,21 @@ fn may_be_lost(history: &OperatorHistory, row: &ApiRow) -> bool {
     is_named || periods.any(|period| row.acknowledged >= period.from && row.sent <= period.until)
 }
 
-/// No step may lose volume data: even a removed machine returns with its volumes.
+/// Only a rescue may lose rows, and it must keep a prefix. Even a removed machine returns with its volumes.
 fn volume_rows(history: &OperatorHistory) -> Verdict {
     let mut verdict = Verdict::new("no acknowledged row of a local volume is lost");
     for audit in &history.audits {
+        let mut truncated = BTreeSet::new();
         for write in history.writes.iter().filter(|write| write.workload == DATABASE && write.seen < audit.at) {
+            let covers = |loss: &RescueLoss| loss.node == write.node && (loss.from..loss.until).contains(&write.seen);
             let is_stored = audit.stored.contains(&write.line);
-            verdict.demand(is_stored, || format!("{:?} is missing at {:.1?}", write.line, audit.at));
+            match history.rescues.iter().position(covers) {
+                None => verdict.demand(is_stored, || format!("{:?} is missing at {:.1?}", write.line, audit.at)),
+                Some(rescue) if is_stored => verdict.demand(!truncated.contains(&rescue), || {
+                    format!("a rescue kept {:?}, but lost an earlier row", write.line)
+                }),
+                Some(rescue) => drop(truncated.insert(rescue)),
+            }
         }
     }
     verdict

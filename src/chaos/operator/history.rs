@@ -11,6 +11,7 @@ pub struct OperatorHistory {
     /// In the order in which the kernel appended them to the shared file.
     pub writes: Vec<PodWrite>,
     pub losses: Vec<NamedLoss>,
+    pub rescues: Vec<RescueLoss>,
     pub audits: Vec<RowAudit>,
     /// Each entry has the machines that acknowledged a write while no link was cut.
     pub censuses: Vec<Vec<CensusView>>,
@@ -58,6 +59,13 @@ pub enum NamedLoss {
     Recovery { at: Duration, revision: u64 },
     /// `shoal restore` listed this ConfigMap as deleted.
     Deletion(String),
+}
+
+/// The rows that a rescue may lose: those that `node` wrote after the time that the command showed for the copy.
+pub struct RescueLoss {
+    pub node: String,
+    pub from: Duration,
+    pub until: Duration,
 }
 
 /// The ConfigMaps and the lines of the local volume, both read after `at`.

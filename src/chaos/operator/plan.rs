@@ -11,6 +11,8 @@ const KINDS: u64 = 10;
 const FAULT_KINDS: u64 = 7;
 /// An upgrade is expensive, so only the multiples of this number have one.
 const UPGRADE_EVERY: u64 = 5;
+/// A rescue waits for the first copy, so only the multiples of this number have one.
+const RESCUE_EVERY: u64 = 4;
 
 /// A machine, chosen when the step starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +35,18 @@ pub enum BootNetwork {
     EachOther,
 }
 
+/// The moment of a rescue at which the leader's node process is killed and started again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaderKill {
+    Never,
+    /// The target has begun to receive the data.
+    Staged,
+    /// The data is in its place on the target.
+    Installed,
+    /// The PersistentVolume names the target.
+    Assigned,
+}
+
 /// An operator's action, a fault, or an observation. `docs/internals/chaos.md` describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OperatorStep {
@@ -48,6 +62,8 @@ pub enum OperatorStep {
     Demote(NodeChoice),
     Promote,
     Upgrade,
+    AwaitCopy,
+    Rescue(LeaderKill),
     PowerOff(NodeChoice),
     /// Powers off all voters except this one.
     LoseQuorum(NodeChoice),
@@ -68,6 +84,9 @@ pub fn steps(seed: u64, episodes: u8) -> Vec<OperatorStep> {
     steps.extend(episode(first, seed, rng));
     if seed.is_multiple_of(UPGRADE_EVERY) {
         steps.extend([OperatorStep::Upgrade, OperatorStep::Settle]);
+    }
+    if seed.is_multiple_of(RESCUE_EVERY) {
+        steps.extend(rescue_episode(seed / RESCUE_EVERY));
     }
     for index in 1..episodes {
         let kinds = if index == 1 && first >= FAULT_KINDS { FAULT_KINDS } else { KINDS };
@@ -114,6 +133,18 @@ fn episode(kind: u64, variant: u64, rng: &mut Rng) -> Vec<OperatorStep> {
     steps
 }
 
+fn rescue_episode(variant: u64) -> [OperatorStep; 6] {
+    use OperatorStep::{AwaitCopy, PowerOff, Reconnect, Rescue, Settle, SwitchOn};
+    let kill = match variant % 4 {
+        0 => LeaderKill::Never,
+        1 => LeaderKill::Staged,
+        2 => LeaderKill::Installed,
+        _ => LeaderKill::Assigned,
+    };
+    let network = if variant.is_multiple_of(2) { BootNetwork::Isolated } else { BootNetwork::Connected };
+    [AwaitCopy, PowerOff(NodeChoice::Database), Rescue(kill), SwitchOn(network), Reconnect, Settle]
+}
+
 fn any_subject(rng: &mut Rng) -> NodeChoice {
     match rng.random_range(0..5_u8) {
         0 => NodeChoice::Leader,
@@ -138,7 +169,8 @@ mod tests {
     fn twenty_seeds_cover_every_action_and_fault() {
         let all = format!("{:?}", (1..=20).flat_map(shipped).collect::<Vec<_>>());
         let expected = "Join Drain Leave OutOfService ForceLeave Recover Backup Restore Demote Promote Upgrade PowerOff \
-                        LoseQuorum Cut HangDisk( HangDiskAndCut SwitchOn(Connected) SwitchOn(Isolated) SwitchOn(EachOther)";
+                        LoseQuorum Cut HangDisk( HangDiskAndCut SwitchOn(Connected) SwitchOn(Isolated) SwitchOn(EachOther) \
+                        Rescue(Never) Rescue(Staged) Rescue(Installed) Rescue(Assigned)";
         for step in expected.split_whitespace() {
             assert!(all.contains(&format!(" {step}")), "no seed has {step}");
         }
@@ -173,7 +205,9 @@ mod tests {
                         is_lost = true;
                     }
                     OperatorStep::Leave(_) | OperatorStep::ForceLeave => is_removed = true,
-                    OperatorStep::Recover | OperatorStep::OutOfService => assert!(is_off, "seed {seed}"),
+                    OperatorStep::Recover | OperatorStep::OutOfService | OperatorStep::Rescue(_) => {
+                        assert!(is_off, "seed {seed}")
+                    }
                     OperatorStep::SwitchOn(_) => is_off = false,
                     OperatorStep::Reconnect => is_lost = false,
                     OperatorStep::Join => is_removed = false,

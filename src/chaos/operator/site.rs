@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,15 +133,20 @@ impl OperatedCluster {
         retry(self.settle, async || self.patch(&path, patch).await).await
     }
 
-    /// Runs `shoal` with the administrator's kubeconfig, in the directory `files`.
-    pub async fn shoal(&self, arguments: &[&str]) -> Result<String, Failure> {
+    /// `shoal` with the administrator's kubeconfig, in the directory `files`.
+    pub fn command(&self, arguments: &[&str]) -> Result<Command, Failure> {
         let server = self.server()?;
         let mut command = within(&server.plot.namespace, &self.binary)?;
         command.current_dir(&self.files).args(arguments);
         command.args(["--kubeconfig", KUBECONFIG_FILE, "--server", &format!("https://{}", server.plot.at())]);
         self.log(&format!("  shoal {}", arguments.join(" ")));
+        Ok(command)
+    }
+
+    /// Runs [`Self::command`] and returns its output.
+    pub async fn shoal(&self, arguments: &[&str]) -> Result<String, Failure> {
         // An upgrade waits for each machine in turn.
-        let result = bounded(command, self.settle * self.hosts.len() as u32).await;
+        let result = bounded(self.command(arguments)?, self.settle * self.hosts.len() as u32).await;
         result.inspect_err(|failure| self.log(&format!("  failed: {}", failure.message())))
     }
 
@@ -179,7 +185,7 @@ impl OperatedCluster {
         self.host(&self.history().writes.iter().rfind(|write| write.workload == workload)?.node)
     }
 
-    fn host(&self, name: &str) -> Option<Arc<ClientHost>> {
+    pub fn host(&self, name: &str) -> Option<Arc<ClientHost>> {
         self.hosts.iter().find(|host| host.plot.name == name).cloned()
     }
 }

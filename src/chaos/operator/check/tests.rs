@@ -100,6 +100,25 @@ fn an_object_may_be_lost_only_as_a_command_said() {
 }
 
 #[test]
+fn a_rescue_may_lose_only_the_last_rows_after_its_copy() {
+    let lost = Some("local volume");
+    for (node, from, until, stored, broken) in [
+        ("n1", 10, 30, None, None),
+        ("n1", 10, 30, Some("database n1 x 2"), None),
+        ("n1", 10, 30, Some("database n1 x 3"), lost),
+        ("n1", 11, 30, None, lost),
+        ("n1", 10, 20, None, lost),
+        ("n2", 10, 30, None, lost),
+    ] {
+        expect(broken, |history| {
+            history.writes.extend([write("database n1 x 2", 10), write("database n1 x 3", 20)]);
+            history.audits[0].stored.extend(stored.map(str::to_owned));
+            history.rescues.push(RescueLoss { node: node.into(), from: at(from), until: at(until) });
+        });
+    }
+}
+
+#[test]
 fn healthy_is_false_once_the_node_must_know_of_the_fault() {
     let healthy = |time| StatusSample { node: "n2".into(), at: at(time), is_healthy: true, known_from: at(9) };
     expect(None, |history| history.statuses.push(healthy(8)));
