@@ -12,7 +12,8 @@ use rustic_core::Id;
 use crate::error::Error;
 use crate::held::carry_over;
 use crate::job::{JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
-use crate::manifest::{BackupManifest, FORMAT, IMAGES_PREFIX, OmittedVolume, SavedContent, SavedVolume, holds_images};
+use crate::manifest::{BackupManifest, FORMAT, IMAGES_PREFIX, OmittedVolume, SavedContent, SavedVolume};
+use crate::manifest::{holds_host_path, holds_images};
 use crate::relay::{JobError, run_job};
 use crate::repository::{BackupRepository, RepositoryLease};
 use crate::volume::VolumeKey;
@@ -219,7 +220,9 @@ impl<'a> BackupCoordinator<'a> {
         let mut is_changed = false;
         let mut by_node: BTreeMap<String, Vec<HostedVolume>> = BTreeMap::new();
         for volume in group {
-            let node = self.hosts.locate(&volume.name).await.unwrap_or_else(|_| Some(volume.node.clone()));
+            // A host path has no local PersistentVolume, and never moves.
+            let located = if holds_host_path(&volume.name) { None } else { self.hosts.locate(&volume.name).await.ok() };
+            let node = located.unwrap_or_else(|| Some(volume.node.clone()));
             is_changed |= node.as_ref() != Some(&volume.node);
             match node {
                 Some(node) => by_node.entry(node.clone()).or_default().push(HostedVolume { node, ..volume }),

@@ -43,7 +43,7 @@ struct PendingDirectory {
     children: std::vec::IntoIter<Node>,
 }
 
-/// Writes the volume in `tree` to `destination`: into a directory, or as an image file.
+/// Writes the volume in `tree` to `destination`: into a directory, or as an image file. A missing one is created.
 pub(crate) fn extract(
     repository: &Repository<IndexedFullStatus>,
     tree: TreeId,
@@ -53,6 +53,9 @@ pub(crate) fn extract(
     let root = repository.node_from_path(tree, Path::new(ROOT_NAME))?;
     let links = destination.join(format!(".links-{}", tree.to_hex().as_str()));
     let mut extraction = Extraction { repository, meter, links, ancestors: BTreeSet::new() };
+    if root.is_dir() && !destination.try_exists()? {
+        DirBuilder::new().mode(0o700).create(destination)?;
+    }
     match (&root.node_type, destination.is_dir()) {
         (NodeType::Dir, true) => extraction.write_tree(&root, destination)?,
         (NodeType::File, false) => extraction.write_file(&root, destination, false)?,

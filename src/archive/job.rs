@@ -202,6 +202,29 @@ pub struct NodeSurvey {
     pub empty: BTreeSet<String>,
     /// The live, staged and trashed copies of the job's volumes. Older releases report none.
     pub copies: BTreeMap<String, Vec<NodeCopy>>,
+    /// The job's host paths. A node reports none before feature level 13.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_paths: BTreeMap<String, HostPathState>,
+}
+
+/// What a node has at a host path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HostPathState {
+    Missing,
+    Empty,
+    Present,
+    /// A mount point with a part of the files of an interrupted restore.
+    Unfinished,
+    /// The node never saves or restores it, for this reason.
+    Refused(String),
+    Unreadable(String),
+}
+
+impl NodeSurvey {
+    pub fn host_path(&self, name: &str) -> HostPathState {
+        let too_early = || HostPathState::Refused("host paths need an upgrade that is finalized".into());
+        self.host_paths.get(name).cloned().unwrap_or_else(too_early)
+    }
 }
 
 #[derive(Serialize, Deserialize)]

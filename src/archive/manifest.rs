@@ -13,6 +13,8 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// The start of the name under which a namespace's pushed images are saved. No PersistentVolume has an underscore.
 pub(crate) const IMAGES_PREFIX: &str = "images_";
+/// The same for a directory or a file of a node that is not a local volume.
+pub const HOST_PATH_PREFIX: &str = "host_";
 
 /// The last record that a backup writes. Data that no manifest names belongs to no backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +109,12 @@ impl BackupManifest {
         self.missing.iter().any(|volume| volume.name == name) && self.volumes.iter().any(|volume| volume.name == name)
     }
 
+    /// Whether reports count the volume. Pushed images are counted separately, and the empty volume that pins a Compose
+    /// project to its node is both saved and skipped.
+    pub fn counts(&self, name: &str) -> bool {
+        !holds_images(name) && self.skipped.iter().all(|volume| volume.name != name)
+    }
+
     /// The volumes that existed and were not excluded.
     pub fn expected_volumes(&self) -> BTreeSet<&str> {
         let saved = self.volumes.iter().map(|volume| volume.name.as_str());
@@ -151,6 +159,11 @@ impl BackupManifest {
 /// that older releases do not prune their data.
 pub fn holds_images(name: &str) -> bool {
     name.starts_with(IMAGES_PREFIX)
+}
+
+/// Whether the volume `name` stands for a host path. Its object in a job is the path as a JSON string.
+pub fn holds_host_path(name: &str) -> bool {
+    name.starts_with(HOST_PATH_PREFIX)
 }
 
 /// The backup `id`, or else the newest complete backup. `backups` is sorted by time.

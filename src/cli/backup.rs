@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 mod automatic;
+mod host_paths;
 mod images;
 mod key;
 mod list;

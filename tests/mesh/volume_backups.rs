@@ -1,6 +1,7 @@
 //! Backups with volume data: taken from a worker, and restored into a cluster with other node names.
 #![cfg(test)]
 
+mod host_paths;
 mod images;
 
 use std::fs;

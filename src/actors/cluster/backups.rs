@@ -8,6 +8,7 @@
 pub mod automatic;
 mod directory;
 mod files;
+pub mod host_paths;
 mod metrics;
 pub(super) mod record;
 mod repository;

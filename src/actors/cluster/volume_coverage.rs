@@ -12,6 +12,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use serde_json::Value;
 
+use super::backups::host_paths::HostPaths;
 use super::backups::record::read as read_history;
 use super::backups::volumes::blocking;
 use super::cluster_config::{self, ClusterConfig, Entries};
@@ -23,7 +24,6 @@ use shoal_kube::status::Status;
 use shoal_model::{CollectTree as _, ObjectKey, Scope, SharedSort as _, Timestamp};
 use shoal_plan::cluster::backups::REPOSITORY_CONFIG_MAP;
 use shoal_plan::cluster::restore::mapping;
-use shoal_plan::pod::data_users;
 use shoal_plan::select;
 use shoal_plan::storage::coverage::{BackupCandidate, BackupCoverage, BackupIndex, CONFIG_MAP, IndexedVolumes, KEY};
 use shoal_procedure::copies::DataIdentity;
@@ -79,10 +79,13 @@ pub fn unsaved<'a>(store: &Store, pods: impl Iterator<Item = &'a Object>) -> Vec
     let volumes = store.list(&Scope::resource(id::PERSISTENT_VOLUMES, None), None, None, 0);
     let volumes = volumes.iter().flat_map(|page| &page.records).filter_map(|record| record.object().value().ok());
     let is_foreign = |volume: &Value| mapping::node_of(volume).is_none() && text(volume, "/status/phase") == "Bound";
+    let host_paths = HostPaths::of_store(store);
     let claims = volumes.filter(|volume| is_foreign(volume) && !is_excluded(store, volume));
+    let claims = claims.filter(|volume| !host_paths.has_volume(text(volume, "/metadata/name")));
     let claims =
         claims.map(|volume| format!("volume {} (claim {})", text(&volume, "/metadata/name"), claim_of(&volume)));
-    let inline = pods.flat_map(data_users::inline_volumes).map(|(volume, workload)| format!("{volume} ({workload})"));
+    let inline = pods.flat_map(|pod| host_paths.other_inline_volumes(pod));
+    let inline = inline.map(|(volume, workload)| format!("{volume} ({workload})")).chain(host_paths.unsaved());
     claims.chain(inline).collect_tree::<BTreeSet<_>>().into_iter().take(MAX_UNSAVED).collect()
 }
 
@@ -135,7 +138,7 @@ pub fn evaluate(store: &Store, now: Timestamp) -> Option<BackupCoverage> {
     let entries = stored.and_then(|stored| cluster_config::page(&stored).ok()).map(|page| page.entries);
     let schedule = read_history(store, REPOSITORY_CONFIG_MAP).schedule;
     let interval = schedule.map(|schedule| Duration::from_secs(schedule.every_seconds));
-    Some(parse(entries.as_ref()).coverage(candidates.collect(), interval, now))
+    Some(parse(entries.as_ref()).coverage(HostPaths::of_store(store).adjust(candidates), interval, now))
 }
 
 impl fmt::Debug for CoverageMetrics {

@@ -1,6 +1,8 @@
 //! A node's part in backups, restores and imports of its local volumes. Each job arrives on a stream of the mesh.
 
 mod holder;
+mod host_files;
+mod host_paths;
 mod import;
 mod recover;
 mod restore;
@@ -18,9 +20,10 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, Semaphore};
 
 use self::holder::CopyHolder;
+use self::host_paths::NodePods;
 use crate::pushed_images::PushedImages;
 use crate::pushed_images::backup::ImageJobs;
-use shoal_archive::{ImportJob, ImportLink, JobStream, receive_job, serve_received_job};
+use shoal_archive::{ImportJob, ImportLink, JobStream, holds_host_path, receive_job, serve_received_job};
 use shoal_archive::{JOB_VERSION, JobLink, JobOutcome, JobVolume, VolumeJob, VolumeRepository, VolumeScan};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
@@ -54,6 +57,7 @@ pub struct VolumeJobs {
     /// `None` on a node without a data disk, such as a hollow one.
     worker: Option<Arc<VolumeWorker>>,
     images: Arc<ImageJobs>,
+    pods: NodePods,
 }
 
 /// The stream of one job.
@@ -91,7 +95,8 @@ pub fn export(
             worker.remove(&worker.local.area_path(COPIES)).await;
         });
     }
-    let jobs = VolumeJobs { worker, images: Arc::new(ImageJobs::new(images)) };
+    let pods = NodePods { store: images.store.clone(), node: mesh.me().clone() };
+    let jobs = VolumeJobs { worker, images: Arc::new(ImageJobs::new(images)), pods };
     mesh.exports().serve_streams(ACTOR, JOB_VERSION..=JOB_VERSION, SENDERS, Arc::new(jobs.clone()));
     jobs
 }
@@ -136,12 +141,16 @@ impl Stream for OpenJob {
 
 impl OpenJob {
     async fn run(self, mut stream: Box<dyn JobStream>) -> io::Result<()> {
-        let job = receive_job(&mut *stream).await?;
+        let mut job = receive_job(&mut *stream).await?;
+        // A host path is saved and restored only after a survey has reported it.
+        if let VolumeJob::Survey(volumes) = &mut job {
+            volumes.retain(|volume| self.cluster_level >= level::CLOSED_DEFAULTS || !holds_host_path(&volume.name));
+        }
         if let VolumeJob::Import(job) = job {
             Box::pin(self.serve_import(job, ImportLink::new(stream))).await;
             return Ok(());
         }
-        let VolumeJobs { worker, images } = self.jobs;
+        let VolumeJobs { worker, images, pods } = self.jobs;
         if let (VolumeJob::Hold { repository, is_pruning }, Some(worker)) = (&job, &worker) {
             return worker.holder.clone().serve(repository, *is_pruning, stream).await;
         }
@@ -150,7 +159,7 @@ impl OpenJob {
                 return Box::pin(images.run(job, link)).await.map_err(|error| error.to_string());
             }
             match (worker, job) {
-                (Some(worker), job) => worker.run(job, link).await.map_err(|error| error.to_string()),
+                (Some(worker), job) => worker.run(job, &pods, link).await.map_err(|error| error.to_string()),
                 (None, VolumeJob::Inventory) => Ok(JobOutcome::Inventory(Vec::new())),
                 (None, VolumeJob::Holdings { .. }) => Ok(JobOutcome::Holdings(None)),
                 (None, _) => Err("this node stores no volume data".into()),
@@ -175,17 +184,20 @@ impl OpenJob {
 }
 
 impl VolumeWorker {
-    async fn run(&self, job: VolumeJob, link: JobLink) -> JobResult<JobOutcome> {
+    async fn run(&self, job: VolumeJob, pods: &NodePods, link: JobLink) -> JobResult<JobOutcome> {
         match job {
-            VolumeJob::Survey(volumes) => self.survey(volumes).await.map(JobOutcome::Surveyed),
+            VolumeJob::Survey(volumes) => self.survey(volumes, pods).await.map(JobOutcome::Surveyed),
             VolumeJob::Save { backup_id, volumes } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;
-                let saved = self.save(&backup_id, &volumes, &link).await;
+                let saved = self.save(&backup_id, &volumes, pods, &link).await;
                 self.remove(&self.local.area_path(COPIES)).await;
                 saved.map(JobOutcome::Saved)
             }
             VolumeJob::Restore { volume, content, overwrite, options } => {
                 let _turn = unless_cancelled(&link, self.turn.lock()).await?;
+                if holds_host_path(&volume.name) {
+                    return self.restore_host_path(&volume, content, overwrite, pods, &link).await;
+                }
                 self.restore(&volume, content, overwrite, options, &link).await
             }
             VolumeJob::CheckTrash(volumes) => {

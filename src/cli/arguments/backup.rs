@@ -8,6 +8,7 @@ use super::ClientFlags;
 use super::bucket::S3Flags;
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
+use shoal_actors::cluster::backups::host_paths::PATH_SEPARATOR;
 
 const BACKUP_EXAMPLES: &str = "Examples:
   shoal backup cluster.backup --passphrase-file passphrase.txt
@@ -120,13 +121,13 @@ pub struct RestoreFlags {
     /// Put the volumes of the backup's node OLD on the node NEW (repeatable) [default: chosen by name and free space]
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_node_pair)]
     pub map_node: Vec<(String, String)>,
-    /// Replace existing volume data: of these PersistentVolumeClaims ([NAMESPACE/]NAME), or of all. Their pods must be stopped
+    /// Replace existing volume data: of these PersistentVolumeClaims ([NAMESPACE/]NAME) and host paths, or of all. Their pods must be stopped
     #[arg(long, value_name = "PVC,...", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     pub overwrite_volumes: Option<Vec<String>>,
     /// Take the newest version in any backup: of these PersistentVolumeClaims ([NAMESPACE/]NAME), or of all, also deleted ones
     #[arg(long, value_name = "PVC,...", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     pub newest_volumes: Option<Vec<String>>,
-    /// Continue even if a node's trash cannot keep overwritten or newer volume data
+    /// Continue even if a node's trash cannot keep overwritten or newer volume data, or a host path cannot be restored
     #[arg(long)]
     pub accept_data_loss: bool,
     /// Restore the backup of an encrypted cluster even if this cluster does not encrypt pod traffic
@@ -184,7 +185,8 @@ impl RestoreFlags {
 
     fn is_named(&self, name: &str, claim: &str) -> bool {
         let in_namespace = self.client.namespace.as_ref().map(|namespace| format!("{namespace}/{name}"));
-        !name.is_empty() && (claim == name || in_namespace.as_deref() == Some(claim))
+        let is_path = claim.split_once(PATH_SEPARATOR).is_some_and(|(_, path)| path == name.trim_end_matches('/'));
+        !name.is_empty() && (claim == name || is_path || in_namespace.as_deref() == Some(claim))
     }
 }
 

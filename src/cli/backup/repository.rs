@@ -19,7 +19,9 @@ use crate::get::table::ObjectTable;
 use crate::volume::backup_record;
 use shoal_actors::cluster::backups::volumes;
 use shoal_archive::{BackupManifest, BackupRepository, Error, Expiry, OmittedVolume, SavedVolume};
-use shoal_archive::{FORGET_ADVICE, RepositoryLocation, RepositorySecrets, expired_forgetting, holds_images, newest_versions};
+use shoal_archive::{
+    FORGET_ADVICE, RepositoryLocation, RepositorySecrets, expired_forgetting, holds_images, newest_versions,
+};
 use shoal_model::Timestamp;
 use shoal_world::clock::{Clock as _, SystemClock};
 
@@ -40,7 +42,7 @@ pub(super) async fn back_up(flags: &BackupFlags, objects_path: &str) -> Result<E
     let repository = Arc::new(open_for_backup(&session, flags, location, secrets).await?);
     let hosts = ApiHosts::new(&session);
     let retry_since = flags.retry.then_some(Timestamp(time.0 - MAX_RETRIED_AGE.as_micros() as i64));
-    let manifest = volumes::back_up(&hosts, &repository, objects.into(), time, false, retry_since).await;
+    let manifest = volumes::back_up(&hosts, &repository, &name, objects.into(), time, false, retry_since).await;
     drop(hosts);
     let manifest = manifest.map_err(|error| Failure::from(error).context("no backup was recorded"))?;
     print_backup(flags, &manifest, &name)?;
@@ -192,7 +194,7 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
             "{} backup {} is in {location}: all objects{images} and {} of {}, {} added",
             state(manifest),
             manifest.id,
-            counted(manifest.volumes.len() - namespaces, "volume"),
+            counted(count_volumes(manifest), "volume"),
             describe_size(manifest.size_bytes()),
             describe_size(manifest.added_bytes())
         );
@@ -220,13 +222,15 @@ fn print_backup(flags: &BackupFlags, manifest: &BackupManifest, location: &str) 
 }
 
 fn print_skipped(manifest: &BackupManifest) {
-    for OmittedVolume { name, claim, reason } in &manifest.skipped {
+    let pins = manifest.expected_volumes();
+    for OmittedVolume { name, claim, reason } in manifest.skipped.iter().filter(|one| !pins.contains(&*one.name)) {
         eprintln!("note: the data of volume {name} ({claim}) is not included: {reason}");
     }
 }
 
 fn to_json(manifest: &BackupManifest) -> Value {
-    let (images, volumes): (Vec<_>, Vec<_>) = manifest.volumes.iter().partition(|volume| holds_images(&volume.name));
+    let images: Vec<_> = manifest.volumes.iter().filter(|volume| holds_images(&volume.name)).collect();
+    let volumes: Vec<_> = manifest.volumes.iter().filter(|volume| manifest.counts(&volume.name)).collect();
     json!({
         "id": manifest.id, "time": manifest.time, "complete": manifest.is_complete(), "scheduled": manifest.scheduled,
         "cluster": manifest.cluster, "sizeBytes": manifest.size_bytes(), "addedBytes": manifest.added_bytes(),
@@ -235,9 +239,13 @@ fn to_json(manifest: &BackupManifest) -> Value {
     })
 }
 
+fn count_volumes(manifest: &BackupManifest) -> usize {
+    manifest.volumes.iter().filter(|volume| manifest.counts(&volume.name)).count()
+}
+
 fn row(manifest: &BackupManifest) -> Vec<String> {
-    let saved = manifest.volumes.iter().filter(|volume| !holds_images(&volume.name)).count();
-    let expected = manifest.expected_volumes().into_iter().filter(|name| !holds_images(name)).count();
+    let saved = count_volumes(manifest);
+    let expected = manifest.expected_volumes().into_iter().filter(|name| manifest.counts(name)).count();
     vec![
         manifest.id.clone(),
         Timestamp::parse(&manifest.time).map_or_else(String::new, Timestamp::rfc3339),
@@ -269,11 +277,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn list_does_not_count_pushed_images_as_volumes() {
+    fn list_does_not_count_pushed_images_or_pins_as_volumes() {
         let saved = |name: &str| SavedVolume { name: name.into(), ..SavedVolume::default() };
         let missing = |name: &str| OmittedVolume { name: name.into(), ..OmittedVolume::default() };
         let manifest = BackupManifest {
-            volumes: vec![saved("pvc-1"), saved("images_shop"), saved("pvc-2")],
+            volumes: vec![saved("pvc-1"), saved("images_shop"), saved("pvc-2"), saved("pvc-pin")],
+            skipped: vec![missing("pvc-pin")],
             missing: vec![missing("pvc-3"), missing("images_blog")],
             ..BackupManifest::default()
         };

@@ -12,9 +12,8 @@ use super::progress::describe_size;
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
-use shoal_archive::{
-    BackupManifest, BackupRepository, RepositoryLease, SavedVolume, choose, holds_images, newest_versions,
-};
+use shoal_archive::{BackupManifest, BackupRepository, RepositoryLease, SavedVolume};
+use shoal_archive::{choose, holds_host_path, holds_images, newest_versions};
 use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_model::{ObjectKey, Revision, json_text};
@@ -102,6 +101,9 @@ fn elsewhere<'a>(backups: &'a [BackupManifest], base: &BackupManifest, saved: &V
     for (backup, volume) in newest_versions(backups, &base.cluster).into_values() {
         // The backup's objects decide which images are restored, so another version can only fill a gap.
         if holds_images(&volume.name) && !base.missing.iter().any(|own| own.name == volume.name) {
+            continue;
+        }
+        if holds_host_path(&volume.name) && saved.host_paths.paths.iter().all(|own| own.name != volume.name) {
             continue;
         }
         // An earlier claim of the same name must not displace the backup's.

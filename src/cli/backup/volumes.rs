@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use serde::Serialize;
 
 use super::access::ApiHosts;
+use super::host_paths::{HostPathPlanner, PlannedPath};
 use super::progress::describe_size;
 use super::survey::{HeldData, MAX_PARALLEL_SURVEYS, candidates, describe_trashed, trash_problem, trashed_after};
 use super::versions::ChosenBackup;
@@ -35,6 +36,8 @@ pub(super) struct VolumeRestore<'a> {
     outcomes: BTreeMap<String, VolumeOutcome>,
     /// Whether the restore would destroy data without `--accept-data-loss`.
     is_refused: bool,
+    /// The host paths whose failure stops the restore, because their pods would start without data.
+    required: BTreeSet<String>,
     notes: Vec<String>,
 }
 
@@ -94,6 +97,7 @@ impl<'a> VolumeRestore<'a> {
             transfers: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             is_refused: false,
+            required: BTreeSet::new(),
             notes: backup.notes,
         }
     }
@@ -115,7 +119,8 @@ impl<'a> VolumeRestore<'a> {
             disk_bytes: self.versions.get(&volume.name).map_or(0, |version| version.content.disk_bytes),
         });
         let unplaced: Vec<_> = unplaced.collect();
-        let claims: Vec<_> = volumes.iter().map(|volume| volume.claim.as_str()).collect();
+        let paths = saved.host_paths.paths.iter().map(|found| found.claim.as_str());
+        let claims: Vec<_> = volumes.iter().map(|volume| volume.claim.as_str()).chain(paths).collect();
         flags.check_claims("--overwrite-volumes", flags.overwrite_volumes.as_deref(), &claims)?;
         self.surveys = self.survey(&volumes, current).await;
         let nodes = candidates(&self.surveys, &self.versions, current);
@@ -128,6 +133,12 @@ impl<'a> VolumeRestore<'a> {
         }
         if !flags.accept_data_loss {
             self.refuse_losses().await;
+        }
+        let (coordinator, versions) = (&self.coordinator, &self.versions);
+        let planner = HostPathPlanner { coordinator, flags, versions, current: &current.host_paths, mapping };
+        for PlannedPath { volume, action, lets_pods_start } in planner.plan(&saved.host_paths, &mut self.notes).await {
+            self.required.extend((lets_pods_start && !flags.accept_data_loss).then(|| volume.name.clone()));
+            self.add(volume, action);
         }
         Ok(std::mem::take(&mut self.notes))
     }
@@ -169,10 +180,14 @@ impl<'a> VolumeRestore<'a> {
             ));
             return;
         }
+        self.add(volume, decision);
+    }
+
+    fn add(&mut self, volume: HostedVolume, decision: Result<VolumeAction, String>) {
         let is_written = matches!(decision, Ok(VolumeAction::Restore | VolumeAction::Overwrite));
-        self.outcomes.insert(name.clone(), VolumeOutcome::new(&volume, decision));
-        if let Some(version) = version.filter(|_| is_written) {
-            self.transfers.entry(node.clone()).or_default().push((volume, version.clone()));
+        self.outcomes.insert(volume.name.clone(), VolumeOutcome::new(&volume, decision));
+        if let Some(version) = self.versions.get(&volume.name).filter(|_| is_written) {
+            self.transfers.entry(volume.node.clone()).or_default().push((volume, version.clone()));
         }
     }
 
@@ -212,16 +227,19 @@ impl<'a> VolumeRestore<'a> {
     ///
     /// With `--overwrite-volumes`, any failure is an error. The objects must then not be restored: a volume that kept its
     /// data does not hold its pod back, so the pod would start on volumes of different times.
-    pub(super) async fn run(self, flags: &RestoreFlags) -> Result<Vec<VolumeOutcome>, Failure> {
+    pub(super) async fn run(mut self, flags: &RestoreFlags) -> Result<Vec<VolumeOutcome>, Failure> {
         let needs_all = self.is_refused || flags.overwrite_volumes.is_some();
         let verb = if flags.overwrite_volumes.is_some() { "overwritten" } else { "restored" };
+        let required = std::mem::take(&mut self.required);
+        let way_out = if needs_all { "" } else { ". With --accept-data-loss, pods start without their host paths" };
         let check = |outcomes: Vec<VolumeOutcome>, is_done: bool, consequence: &str| {
-            if !needs_all || outcomes.iter().all(|outcome| outcome.action != VolumeAction::Fail) {
+            let mut failed = outcomes.iter().filter(|outcome| outcome.action == VolumeAction::Fail);
+            if !failed.any(|outcome| needs_all || required.contains(&outcome.name)) {
                 return Ok(outcomes);
             }
             let shown = outcomes.iter().filter(|outcome| is_done || outcome.action == VolumeAction::Fail);
             shown.for_each(|outcome| eprintln!("{}", outcome.describe(true)));
-            Err(Failure::new(format!("not all volumes can be {verb}; {consequence}")))
+            Err(Failure::new(format!("not all volumes can be {verb}; {consequence}{way_out}")))
         };
         check(self.outcomes(), false, "nothing was changed")?;
         let consequence = "no object was restored. Keep the pods stopped, fix the cause and run the command again";
@@ -260,7 +278,7 @@ impl<'a> VolumeRestore<'a> {
 
     async fn find_overwritten(&self, volume: &HostedVolume) -> Option<String> {
         let HostedVolume { name, claim, node, .. } = volume;
-        let before = trashed_after(self.surveys.get(node)?, name, "");
+        let before = trashed_after(self.surveys.get(node).filter(|_| !shoal_archive::holds_host_path(name))?, name, "");
         let survey = self.coordinator.survey(node, std::slice::from_ref(volume)).await.ok()?;
         let added =
             trashed_after(&survey, name, "").into_iter().find(|copy| before.iter().all(|old| old.id != copy.id));

@@ -166,7 +166,7 @@ impl RepositorySchedule<'_> {
         let objects = Bytes::from(chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat());
         let every_micros = i64::try_from(self.settings.every.as_micros()).unwrap_or(i64::MAX);
         let retry_since = self.has_failed().then_some(Timestamp(now.0.saturating_sub(every_micros)));
-        volumes::back_up(self.writer, repository, objects, now, true, retry_since).await
+        volumes::back_up(self.writer, repository, &self.settings.repository, objects, now, true, retry_since).await
     }
 
     async fn succeed(&mut self, manifest: &BackupManifest, began: Timestamp) -> Result<(), Status> {

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::host_paths::{EXCLUDED, HostPath, HostPaths};
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupOrder, BackupRepository, Error, HostedVolume};
 use shoal_archive::{Expiry, OmittedVolume, VolumeHosts, expired};
 use shoal_kube::json::{is_true, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
-use shoal_model::{CollectTree as _, Revision, Timestamp, json_text};
+use shoal_model::{CollectTree as _, ResourceId, Revision, Timestamp, json_text};
 use shoal_plan::cluster::restore::{is_mark, mapping};
-use shoal_plan::pod::data_users;
 use shoal_procedure::image_catalog::{self, ImageCatalog};
 use shoal_store::backup::{self, BackupReader};
 use shoal_world::task::spawn_blocking;
@@ -25,6 +25,17 @@ pub const MISSING_REPOSITORY: &str = "the repository with the earlier backups is
     a new repository with `shoal backup --volumes LOCATION --new-repository`";
 /// The annotation that excludes the data of a PersistentVolumeClaim if it is `false`.
 const BACKUP_ANNOTATION: &str = "/metadata/annotations/shoal.dev~1backup";
+
+/// The resources that [`HostPaths::find`] reads.
+const HOST_PATH_INPUTS: [ResourceId; 7] = [
+    id::DEPLOYMENTS,
+    id::JOBS,
+    id::NAMESPACES,
+    id::NODES,
+    id::PERSISTENT_VOLUMES,
+    id::PERSISTENT_VOLUME_CLAIMS,
+    id::PODS,
+];
 
 /// The volumes and nodes in a backup of a cluster's objects.
 #[derive(Default)]
@@ -37,6 +48,7 @@ pub struct VolumeInventory {
     pub namespaces: BTreeMap<String, String>,
     /// The catalogs of pushed images, also those of deleted namespaces.
     pub images: Vec<ImageCatalog>,
+    pub host_paths: HostPaths,
     /// The catalogs that cannot be decoded.
     unreadable: Vec<OmittedVolume>,
     other: Vec<OmittedVolume>,
@@ -59,8 +71,12 @@ impl VolumeInventory {
     pub fn read(objects: impl Read) -> Result<Self, backup::Error> {
         let mut inventory = Self::default();
         let mut reader = BackupReader::open(objects)?;
+        let mut inputs = Vec::new();
         while let Some(object) = reader.next_object()? {
             let key = &object.key;
+            if HOST_PATH_INPUTS.iter().any(|resource| key.is(*resource)) {
+                inputs.push(Arc::new(Object::read(key.clone(), Revision(0), object.value.clone())));
+            }
             let parse = || serde_json::from_slice::<Value>(&object.value).unwrap_or_default();
             inventory.is_being_restored |= is_mark(key);
             if key.is(id::PERSISTENT_VOLUMES) {
@@ -69,11 +85,6 @@ impl VolumeInventory {
                 inventory.add_claim(format!("{}/{}", key.namespace, key.name), &parse());
             } else if key.is(id::PODS) {
                 inventory.add_pod(&key.namespace, &parse());
-                inventory.inline.extend(data_users::inline_volumes(&Object::read(
-                    key.clone(),
-                    Revision(0),
-                    object.value.clone(),
-                )));
             } else if key.is(id::NODES) {
                 let node = parse();
                 let is_tainted =
@@ -92,6 +103,7 @@ impl VolumeInventory {
                 }
             }
         }
+        inventory.add_host_paths(&inputs);
         Ok(inventory)
     }
 
@@ -103,6 +115,16 @@ impl VolumeInventory {
     /// Whether an annotation on its claim excludes the volume from backups.
     pub fn excludes(&self, volume: &HostedVolume) -> bool {
         self.excluded.contains(&(volume.name.clone(), volume.claim.clone()))
+    }
+
+    fn add_host_paths(&mut self, objects: &[Arc<Object>]) {
+        self.host_paths = HostPaths::find(&|resource, namespace| {
+            let all = objects.iter().filter(|object| object.key.is(resource));
+            all.filter(|object| namespace.is_none_or(|name| *object.key.namespace == *name)).cloned().collect()
+        });
+        let pods = objects.iter().filter(|object| object.key.is(id::PODS));
+        self.inline = pods.flat_map(|pod| self.host_paths.other_inline_volumes(pod)).collect_tree();
+        self.other.retain(|volume| !self.host_paths.has_volume(&volume.name));
     }
 
     fn add_volume(&mut self, name: &str, volume: Value, object: Bytes) {
@@ -128,8 +150,7 @@ impl VolumeInventory {
         for (name, claim) in std::mem::take(&mut self.excluded) {
             if self.local.get(&name).is_some_and(|(volume, _)| volume.claim == claim) {
                 self.local.remove(&name);
-                let reason = "its PersistentVolumeClaim has the annotation shoal.dev/backup=false".into();
-                self.other.push(OmittedVolume { name, claim, reason });
+                self.other.push(OmittedVolume { name, claim, reason: EXCLUDED.into() });
             }
         }
     }
@@ -146,8 +167,22 @@ impl VolumeInventory {
         }
     }
 
+    /// The volumes that are not saved, and those that have no data to save.
+    fn skipped(&self) -> Vec<OmittedVolume> {
+        let omitted = |name: &str, claim: &str, reason: &str| OmittedVolume {
+            name: name.to_owned(),
+            claim: claim.to_owned(),
+            reason: reason.to_owned(),
+        };
+        let reason = "of a pod's own volumes, only the host paths of Compose projects are saved";
+        let inline = self.inline.iter().map(|(name, workload)| omitted(name, workload, reason));
+        let pins = self.host_paths.pins.iter().filter_map(|name| self.local.get(name));
+        let pins = pins.map(|(pin, _)| omitted(&pin.name, &pin.claim, "it only pins a Compose project to its node"));
+        self.other.iter().cloned().chain(inline).chain(pins).collect()
+    }
+
     /// The volumes that have data. Those that share a pod are in one group, as a database and its log must be.
-    fn groups(&self) -> Vec<Vec<HostedVolume>> {
+    fn groups(&self, host_paths: &[&HostPath]) -> Vec<Vec<HostedVolume>> {
         let mut joined: Vec<BTreeSet<String>> = Vec::new();
         for claims in &self.claim_sets {
             let overlapping: Vec<_> = joined.extract_if(.., |set| !set.is_disjoint(claims)).flatten().collect();
@@ -158,16 +193,21 @@ impl VolumeInventory {
             let set = joined.iter().position(|set| set.contains(&volume.claim)).ok_or(&volume.name);
             groups.entry((&volume.node, set)).or_default().push(volume.clone());
         }
+        for found in host_paths {
+            let set = joined.iter().position(|set| set.contains(&found.volume_claim)).ok_or(&found.volume);
+            groups.entry((&found.node, set)).or_default().push(found.on(&found.node));
+        }
         groups.into_values().collect()
     }
 }
 
-/// Writes `objects`, their local volumes and their pushed images to `repository`. The result may be a partial backup.
+/// Writes `objects`, their local volumes, host paths and pushed images to `repository`. The result may be a partial backup.
 ///
 /// If the last backup is partial and began after `retry_since`, only the volumes that it lacks are saved.
 pub async fn back_up(
     hosts: &dyn VolumeHosts,
     repository: &Arc<BackupRepository>,
+    location: &str,
     objects: Bytes,
     time: Timestamp,
     scheduled: bool,
@@ -181,21 +221,22 @@ pub async fn back_up(
         return Err(Error::Invalid("a restore is in progress; finish or abandon it first".into()));
     }
     inventory.skip_excluded();
-    let mut groups = inventory.groups();
+    inventory.host_paths.skip_repository(location);
+    let mut images = Vec::new();
     if !inventory.images.is_empty() {
         let node = hosts.image_node().await.map_err(io::Error::other)?;
         for catalog in inventory.live_images() {
-            groups.push(vec![HostedVolume::of_images(catalog, &node)?]);
+            images.push(vec![HostedVolume::of_images(catalog, &node)?]);
         }
     }
     let cluster = inventory.namespaces.remove("kube-system").unwrap_or_default();
-    let VolumeInventory { other: mut skipped, unreadable: missing, inline, .. } = inventory;
-    let reason = "only local.shoal.dev volumes are saved";
-    skipped.extend(inline.into_iter().map(|(name, claim)| OmittedVolume { name, claim, reason: reason.into() }));
-    let manifest =
+    let (skipped, missing) = (inventory.skipped(), std::mem::take(&mut inventory.unreadable));
+    let mut manifest =
         BackupManifest { time: time.rfc3339_micro(), cluster, scheduled, missing, skipped, ..Default::default() };
     let shared = repository.clone();
     let coordinator = BackupCoordinator::new(hosts, repository.clone(), blocking(move || shared.lease()).await?);
+    let mut groups = inventory.groups(&inventory.host_paths.survey(&coordinator, &mut manifest).await);
+    groups.append(&mut images);
     let order = BackupOrder { objects, groups, manifest };
     let result = match retry_since {
         Some(since) => coordinator.retry(order, since).await,

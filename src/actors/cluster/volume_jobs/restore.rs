@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
 
-use super::{JobResult, VolumeWorker, decode, repository};
+use super::{JobResult, NodePods, VolumeWorker, decode, repository};
 use shoal_archive::{
     ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, RestoreOptions, SavedContent, VolumeRepository,
 };
@@ -25,7 +25,7 @@ const STOP_TIMEOUT: Duration = Duration::from_mins(10);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl VolumeWorker {
-    pub(super) async fn survey(&self, volumes: Vec<JobVolume>) -> JobResult<NodeSurvey> {
+    pub(super) async fn survey(&self, volumes: Vec<JobVolume>, pods: &NodePods) -> JobResult<NodeSurvey> {
         let local = self.local.clone();
         let measure = move || -> io::Result<_> { Ok((local.spare_bytes()?, local.trash().bytes()?)) };
         let (free_bytes, trash_bytes) = spawn_blocking(measure).await??;
@@ -33,6 +33,9 @@ impl VolumeWorker {
         let mut copies = self.local.inventory().await?;
         copies.retain(|copy| copy.place != CopyPlace::Snapshot);
         for job_volume in volumes {
+            if shoal_archive::holds_host_path(&job_volume.name) {
+                self.survey_host_path(&job_volume, pods, &mut survey).await?;
+            }
             let Some(volume) = decode(&job_volume).ok() else { continue };
             for copy in copies.extract_if(.., |copy| copy.volume == volume.handle) {
                 survey.copies.entry(job_volume.name.clone()).or_default().push(copy);

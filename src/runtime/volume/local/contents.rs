@@ -285,26 +285,31 @@ impl LocalVolumes {
         self: &Arc<Self>,
         copies: Vec<(NodeVolume, PathBuf)>,
     ) -> Result<ConsistentCopy, Error> {
-        Ok(self.copy_omitting(copies, Arc::default()).await?.0)
+        let pairs = copies.iter().map(|(volume, target)| Ok((self.path(volume)?, target.clone())));
+        let pairs = pairs.collect::<Result<_, Error>>()?;
+        let volumes = copies.into_iter().map(|(volume, _)| volume).collect();
+        Ok(self.copy_omitting(pairs, volumes, BTreeSet::new(), Arc::default()).await?.0)
     }
 
     /// The same, but files with one of the `omitted` stamps may become holes. Also returns those files for each copy.
+    ///
+    /// Each pair is a source and its target. A source is one of the `volumes`, or a host path of the pods `writers`.
     pub async fn copy_omitting(
         self: &Arc<Self>,
-        copies: Vec<(NodeVolume, PathBuf)>,
+        pairs: Vec<(PathBuf, PathBuf)>,
+        volumes: Vec<NodeVolume>,
+        writers: BTreeSet<String>,
         omitted: Arc<BTreeSet<Stamp>>,
     ) -> Result<(ConsistentCopy, Vec<OmittedFiles>), Error> {
-        let pairs = copies.iter().map(|(volume, target)| Ok((self.path(volume)?, target.clone())));
-        let pairs = pairs.collect::<Result<Vec<_>, Error>>()?;
         self.run(move |this, is_cancelled| {
-            let volumes: Vec<_> = copies.iter().map(|(volume, _)| volume).collect();
+            let volumes: Vec<_> = volumes.iter().collect();
             this.copy_with(&pairs, &omitted, is_cancelled, |passes| {
                 let copy = match passes.copy_ahead(&|| this.flush(&volumes))? {
                     // The file system in a mounted image was flushed. The first mount of its copy replays the journal.
                     Some(taken_at) if passes.has_same_sources()? => {
                         ConsistentCopy { total_bytes: passes.total_bytes(), frozen_for: Duration::ZERO, taken_at }
                     }
-                    _ => this.last_pass(&volumes, passes)?,
+                    _ => this.last_pass(&volumes, &writers, passes)?,
                 };
                 Ok((copy, passes.omitted_files()))
             })
@@ -439,7 +444,14 @@ impl LocalVolumes {
         let mut records = record::load(&self.root.with_file_name("pods"))?;
         records.retain(|record| record.volume.driver == PROVISIONER);
         let sets = records.chunks(1).map(|record| self.freeze_set(record));
-        sets.map(|set| set?.thaw()).fold(Ok(()), Result::and)
+        // The writers of a host path are in no record.
+        let pods = fs::read_dir(self.root.with_file_name("pods")).into_iter().flatten().flatten();
+        let find = |uid: &str| PodFreezer::find(self.settings.cgroup_root.as_ref()?, uid).ok()?;
+        let pods = FreezeSet {
+            pods: pods.filter_map(|pod| find(pod.file_name().to_str()?)).collect(),
+            ..FreezeSet::default()
+        };
+        sets.map(|set| set?.thaw()).fold(pods.thaw(), Result::and)
     }
 
     /// Runs `steps` on new copies of `pairs` (source, target), makes them durable, and removes them after a failure.
@@ -462,10 +474,17 @@ impl LocalVolumes {
         copied
     }
 
-    fn last_pass(&self, volumes: &[&NodeVolume], passes: &mut CopyPasses<'_>) -> io::Result<ConsistentCopy> {
+    pub(super) fn last_pass(
+        &self,
+        volumes: &[&NodeVolume],
+        writers: &BTreeSet<String>,
+        passes: &mut CopyPasses<'_>,
+    ) -> io::Result<ConsistentCopy> {
         // A pod is in the record before it is given the volume, which the locks now delay. So the records list every writer.
         let _volumes = self.lock_volumes(volumes);
-        let records = self.records(volumes)?;
+        let mut records = self.records(volumes)?;
+        let users = writers.iter().map(|uid| (uid.clone(), String::new())).collect_tree();
+        records.push(VolumeRecord { users, ..VolumeRecord::default() });
         let uids = pod_uids(&records);
         let closed =
             Handle::current().block_on(async { tokio::time::timeout(START_TIMEOUT, self.gate.close(&uids)).await });

@@ -174,6 +174,35 @@ async fn snapshot_has_one_instant_of_all_pods_of_a_volume() {
 }
 
 #[tokio::test]
+async fn freeze_that_cannot_finish_is_not_attempted() {
+    let mut host = Host::new("tmpfs");
+    let source = host.data.join("host-path");
+    fs::create_dir(&source).unwrap();
+    host.run("one", WRITER, &source.join("one"));
+    until(|| length(source.join("onez")) > 0).await;
+    let pairs = [(source, host.data.join("copy"))];
+    let copy = host.volumes.run(move |volumes, _| {
+        // The second pass takes longer than the limit, as it does for a large file that keeps changing.
+        let delay = std::cell::Cell::new(Duration::ZERO);
+        let delays = std::cell::RefCell::new(vec![crate::volume::FREEZE_LIMIT, Duration::from_millis(300)]);
+        let is_cancelled = || {
+            std::thread::sleep(delay.take());
+            false
+        };
+        let mut passes =
+            super::passes::CopyPasses::open(&pairs, &Arc::default(), &|_| Ok(()), &|| Ok(u64::MAX), &is_cancelled)?;
+        passes.copy_ahead(&|| {
+            delay.set(delays.borrow_mut().pop().unwrap_or_default());
+            Ok(())
+        })?;
+        volumes.last_pass(&[], &["one".to_owned()].into(), &mut passes)
+    });
+    let error = copy.await.unwrap_err().to_string();
+    assert!(error.contains("so the pod was not frozen"), "{error}");
+    assert_eq!(host.volumes.frozen_for(), Duration::ZERO);
+}
+
+#[tokio::test]
 async fn idle_volume_is_copied_without_a_freeze() {
     for enforce in ["none", "loop"] {
         let mut host = Host::new("xfs");
