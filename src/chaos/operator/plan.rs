@@ -206,7 +206,7 @@ mod tests {
                     }
                     OperatorStep::Leave(_) | OperatorStep::ForceLeave => is_removed = true,
                     OperatorStep::Recover | OperatorStep::OutOfService | OperatorStep::Rescue(_) => {
-                        assert!(is_off, "seed {seed}")
+                        assert!(is_off, "seed {seed}");
                     }
                     OperatorStep::SwitchOn(_) => is_off = false,
                     OperatorStep::Reconnect => is_lost = false,
