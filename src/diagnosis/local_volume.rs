@@ -2,7 +2,6 @@
 
 use serde_json::Value;
 
-use crate::claim;
 use crate::facts::{Facts, condition};
 use crate::kinds::reference;
 use crate::wire::{Defect, PathLink};
@@ -33,12 +32,11 @@ pub(crate) fn stranded(facts: &Facts<'_>, claim: &Object, body: &Value) -> Optio
     Some(Defect::new(PathLink::Claim, "VolumeNodeUnavailable", object, message, &cure))
 }
 
-/// Reports the claim of `pod` whose directory or image does not exist, according to the message of a failed mount.
-pub(crate) fn missing_data(facts: &Facts<'_>, pod: &Object, mount_error: &str) -> Option<Defect> {
+/// Reports the claim whose directory or image does not exist, according to the message of a failed mount.
+pub(crate) fn missing_data(facts: &Facts<'_>, namespace: &str, claims: &[String], mount_error: &str) -> Option<Defect> {
     let (path, _) = mount_error.split_once(": No such file or directory")?;
     let (_, file) = path.rsplit_once('/')?;
-    let namespace = &pod.key.namespace;
-    claim::names(pod).iter().find_map(|name| {
+    claims.iter().find_map(|name| {
         let claim = facts.get(id::PERSISTENT_VOLUME_CLAIMS, namespace, name).found()?;
         let body = claim.value().ok()?;
         let volume = text(&body, "/spec/volumeName");

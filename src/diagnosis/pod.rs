@@ -158,7 +158,8 @@ fn setup_fault(facts: &Facts<'_>, pod: &Object, body: &Value) -> Option<Defect> 
         let (link, (reason, cure)) = match (event.reason.as_str(), advise(CONFIGURATION_ADVICE, &event.message)) {
             ("FailedMount", advice) if !advice.0.is_empty() => (PathLink::Configuration, advice),
             ("FailedMount" | "FailedMapVolume" | "FailedAttachVolume", _) => {
-                if let Some(missing) = local_volume::missing_data(facts, pod, &event.message) {
+                let claims = claim::names(pod);
+                if let Some(missing) = local_volume::missing_data(facts, &pod.key.namespace, &claims, &event.message) {
                     return (facts.age(pod) >= SHORT_GRACE).then_some(missing);
                 }
                 (PathLink::Claim, ("MountFailed", "Check the volume's source, and its driver on the node."))
