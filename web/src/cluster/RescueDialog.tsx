@@ -135,7 +135,7 @@ function Volumes({ volumes, pending }: { volumes: readonly RescuedVolume[]; pend
     );
   const ofState = (volume: RescuedVolume): VNode => {
     const obstacle = obstacleOf(volume);
-    const note = obstacle ?? (volume.warning && `Its pods will not run there: ${volume.warning}`);
+    const note = obstacle ?? volume.warning;
     const health = obstacle ? "failed" : note ? "degraded" : volume.isRestored ? "healthy" : "progressing";
     return (
       <>

@@ -25,7 +25,7 @@ export interface RescuedVolume {
   /** `time` is in microseconds since the epoch. */
   copy: { holder: string; time: number; diskBytes: number } | null;
   error: string | null;
-  /** Why its pods will not run on the target. */
+  /** A limit of the rescue, for example that its pods will not run on the target. */
   warning: string | null;
   isRestored: boolean;
 }
