@@ -16,6 +16,7 @@ pub(crate) mod restore;
 mod schedule;
 mod survey;
 mod versions;
+mod volume_action;
 mod volumes;
 
 use std::fs::{File, OpenOptions};

@@ -4,6 +4,7 @@ mod holder;
 mod host_files;
 mod host_paths;
 mod import;
+mod node_pods;
 mod recover;
 mod restore;
 mod save;
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, Semaphore};
 
 use self::holder::CopyHolder;
-use self::host_paths::NodePods;
+use self::node_pods::NodePods;
 use crate::pushed_images::PushedImages;
 use crate::pushed_images::backup::ImageJobs;
 use shoal_archive::{ImportJob, ImportLink, JobStream, holds_host_path, receive_job, serve_received_job};
@@ -233,7 +234,9 @@ impl VolumeWorker {
         for volume in volumes {
             let volume = decode(volume)?;
             if !self.local.path(&volume)?.try_exists()? {
-                return Err("the volume's data is missing; `shoal volume restore` brings it back from a copy".into());
+                return Err(
+                    "the volume's data is missing; if it has a copy, `shoal volume restore` brings it back".into()
+                );
             }
             stamps.push(self.local.stamp(&volume).await?.map(|stamp| stamp.to_string()));
         }

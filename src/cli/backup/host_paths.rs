@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::volumes::VolumeAction;
+use super::volume_action::VolumeAction;
 use crate::arguments::backup::RestoreFlags;
 use shoal_actors::cluster::backups::host_paths::{HostPath, HostPaths};
 use shoal_archive::{BackupCoordinator, HostPathState, HostedVolume, SavedVolume};

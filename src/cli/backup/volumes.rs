@@ -13,6 +13,7 @@ use super::host_paths::{HostPathPlanner, PlannedPath};
 use super::progress::describe_size;
 use super::survey::{HeldData, MAX_PARALLEL_SURVEYS, candidates, describe_trashed, trash_problem, trashed_after};
 use super::versions::ChosenBackup;
+pub(super) use super::volume_action::VolumeAction;
 use crate::arguments::backup::RestoreFlags;
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::VolumeInventory;
@@ -54,15 +55,6 @@ pub(super) struct VolumeOutcome {
     /// What became of overwritten data.
     #[serde(skip)]
     pub note: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum VolumeAction {
-    Restore,
-    Overwrite,
-    Keep,
-    Fail,
 }
 
 /// The mapping that `--map-node` asks for, checked against the backup and the cluster.
@@ -175,8 +167,8 @@ impl<'a> VolumeRestore<'a> {
         }
         if is_excluded && matches!(holding, Some(HeldData::Nothing | HeldData::Staged)) {
             self.notes.push(format!(
-                "volume {name} ({claim}) was left out of the backup and has no data; its pods wait until the claim is \
-                 recreated"
+                "volume {name} ({claim}) was left out of the backup and has no data; its pods wait until `shoal volume \
+                 restore` brings it from another repository, or the claim is recreated"
             ));
             return;
         }

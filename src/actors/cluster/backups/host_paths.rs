@@ -36,7 +36,7 @@ const RUNTIME_TREES: [&str; 6] =
     ["/run", "/sys", "/var/lib/containerd", "/var/lib/docker", "/var/lib/kubelet", "/var/run"];
 
 /// Returns the objects of a resource, in one namespace or in all.
-pub type List<'a> = &'a dyn Fn(ResourceId, Option<&str>) -> Vec<Arc<Object>>;
+pub type ListObjects<'a> = &'a dyn Fn(ResourceId, Option<&str>) -> Vec<Arc<Object>>;
 
 /// A directory or a file of one node.
 #[derive(Debug, Clone, Default)]
@@ -90,7 +90,7 @@ impl HostPath {
 }
 
 impl HostPaths {
-    pub fn find(objects: List<'_>) -> Self {
+    pub fn find(objects: ListObjects<'_>) -> Self {
         let mut found = Self::default();
         let claims = objects(id::PERSISTENT_VOLUME_CLAIMS, None);
         let claims: BTreeMap<_, _> = claims.iter().map(|claim| (claim.uid(), claim)).collect_tree();
@@ -221,7 +221,7 @@ fn is_pin(claim: &Object) -> bool {
 }
 
 /// The writable host paths of the workloads that name the claim `pin`. A stopped service has only its template.
-fn of_project(base: &HostPath, pin: &Object, objects: List<'_>) -> Vec<HostPath> {
+fn of_project(base: &HostPath, pin: &Object, objects: ListObjects<'_>) -> Vec<HostPath> {
     let namespace = &*pin.key.namespace;
     let mut paths = BTreeMap::<String, (bool, bool)>::new();
     for user in [id::PODS, id::DEPLOYMENTS, id::JOBS].into_iter().flat_map(|kind| objects(kind, Some(namespace))) {
@@ -252,7 +252,7 @@ fn of_project(base: &HostPath, pin: &Object, objects: List<'_>) -> Vec<HostPath>
 }
 
 /// A `hostPath` PersistentVolume need not name its node.
-fn of_volume(mut found: HostPath, volume: &Value, claim: &Object, objects: List<'_>) -> HostPath {
+fn of_volume(mut found: HostPath, volume: &Value, claim: &Object, objects: ListObjects<'_>) -> HostPath {
     let source = DataSource::Claim(claim.key.name.to_string());
     let mut pods = objects(id::PODS, Some(&claim.key.namespace));
     pods.retain(|pod| pod.mentions(&claim.key.name) && sources_of(pod).contains(&source));

@@ -1,6 +1,5 @@
 //! A node's part in the backup and the restore of [host paths](crate::cluster::backups::host_paths).
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,52 +8,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::host_files::HostFiles;
+use super::node_pods::NodePods;
 use super::{JobResult, VolumeWorker, repository};
 use shoal_archive::{ByteMeter, HostPathState, JobLink, JobOutcome, JobVolume, NodeSurvey, SavedContent};
-use shoal_kube::object::Object;
-use shoal_model::{CollectTree as _, NodeId, ObjectKey, json_text};
-use shoal_plan::pod::claims;
-use shoal_plan::pod::data_volumes::{self, DataSource, DataVolume};
-use shoal_plan::storage::node_volume::{HOST_PATH, STATIC_LOCAL};
+use shoal_model::json_text;
 use shoal_runtime::volume::space;
-use shoal_store::Store;
-use shoal_view::{Objects, Stored as _};
 use shoal_world::task::spawn_blocking;
 
 /// The path may be on a network file system that hangs.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The pods of this node. No volume record names the users of a pod's own `hostPath`.
-#[derive(Clone)]
-pub(super) struct NodePods {
-    pub store: Store,
-    pub node: NodeId,
-}
-
-impl NodePods {
-    /// The UIDs of the pods that may write in or above one of the `paths`.
-    pub fn writers(&self, paths: &[PathBuf]) -> JobResult<BTreeSet<String>> {
-        if paths.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-        let get = |key: &ObjectKey| Some(self.store.get(key)?.object());
-        let path_of = |pod: &Object, data: DataVolume| match data.source {
-            DataSource::HostPath(path) => Some(path),
-            DataSource::Claim(_) | DataSource::Inline => {
-                let source = claims::source(pod, &data.volume, &get).ok()??;
-                [HOST_PATH, STATIC_LOCAL].contains(&source.driver.as_str()).then(|| source.attribute("path").to_owned())
-            }
-        };
-        let is_writer = |pod: &Object| {
-            let written = data_volumes::volumes_of(pod).into_iter().filter(|data| data.is_writable);
-            let mut own = written.filter_map(|data| path_of(pod, data).map(PathBuf::from));
-            own.any(|own| paths.iter().any(|path| path.starts_with(&own) || own.starts_with(path)))
-        };
-        let pods = Objects::pods_near(&self.store, &self.node.0)?.into_iter().map(|record| record.object());
-        let pods = pods.filter(|pod| pod.pod_node() == Some(&self.node.0) && !pod.is_ended_pod());
-        Ok(pods.filter(is_writer).map(|pod| pod.uid().to_owned()).collect_tree())
-    }
-}
 
 impl VolumeWorker {
     pub(super) async fn survey_host_path(
@@ -97,9 +59,7 @@ impl VolumeWorker {
                 return Ok(JobOutcome::Kept);
             }
             // A pod that starts during the transfer creates the directory, and would keep the old one after a rename.
-            let is_used = || -> io::Result<bool> {
-                Ok(files.0.try_exists()? && !pods.writers(&declared).map_err(io::Error::other)?.is_empty())
-            };
+            let is_used = || -> io::Result<bool> { Ok(files.0.try_exists()? && !pods.writers(&declared)?.is_empty()) };
             let refusal = || io::Error::other("a pod uses the volume; stop it before you restore the data");
             if is_used()? {
                 return Err(refusal().into());

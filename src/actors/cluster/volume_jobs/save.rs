@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::host_paths::{NodePods, declared_path};
+use super::host_paths::declared_path;
+use super::node_pods::NodePods;
 use super::{COPIES, JobResult, VolumeWorker, decode, repository, unless_cancelled};
 use shoal_archive::{JobLink, JobVolume, PendingSnapshot, SavedContent, VolumeCapture, VolumeRepository};
 use shoal_model::Timestamp;
@@ -20,7 +21,7 @@ const EXCESS_FACTOR: u64 = 4;
 const COPY_ATTEMPTS: usize = 3;
 
 /// Returns the UIDs of the pods that may write to the job's host paths now.
-type FindWriters<'a> = &'a (dyn Fn() -> JobResult<BTreeSet<String>> + Sync);
+type FindWriters<'a> = &'a (dyn Fn() -> std::io::Result<BTreeSet<String>> + Sync);
 
 /// A volume of a job that is saved.
 struct SavedSource {
