@@ -28,6 +28,12 @@ pub(crate) fn check(repository: &Repository<OpenStatus>, trees: &[TreeId]) -> Re
     problems.ok_or_else(|| io::Error::other("the data was not checked, because this machine is too busy").into())
 }
 
+/// Whether the index and `trees` can be read, and all their packs exist with the right sizes. It reads no file's data.
+pub(crate) fn is_whole(repository: &Repository<OpenStatus>, trees: &[TreeId]) -> Result<bool, Error> {
+    hide_late_thread_panics();
+    Ok(attempt(repository, trees, CheckOptions::default())?.is_none_or(|problems| problems.is_empty()))
+}
+
 /// Returns `None` after [`LATE_THREAD`].
 fn attempt(
     repository: &Repository<OpenStatus>,

@@ -3,12 +3,16 @@
 //! Each copy of a pod's volumes adds one backup, which also lists the newest version of every other volume there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::manifest::{BackupManifest, OmittedVolume, SavedVolume};
 use crate::retention::Expiry;
+use shoal_model::Timestamp;
 
 /// The number of earlier days of which the last backup stays.
 const KEPT_DAYS: usize = 3;
+/// For how long the last version of a volume's former data stays.
+const KEEP_OTHER_DATA: Duration = Duration::from_hours(7 * 24);
 
 /// The versions of each volume, newest first, each with the last backup that lists it. `backups` is sorted by time.
 pub fn held_versions(backups: &[BackupManifest]) -> BTreeMap<&str, Vec<(&BackupManifest, &SavedVolume)>> {
@@ -36,8 +40,19 @@ pub(crate) fn carry_over(manifest: &mut BackupManifest, earlier: &[BackupManifes
 /// backups of three earlier days stay too. `backups` is sorted by time.
 pub fn expired_copies(backups: &[BackupManifest], dropped: &BTreeSet<String>, keeps_history: bool) -> Expiry {
     let versions = held_versions(backups);
-    let newest = versions.iter().filter(|(name, _)| !dropped.contains(**name)).filter_map(|(_, all)| all.first());
-    let mut kept: BTreeSet<&str> = newest.map(|(backup, _)| backup.id.as_str()).collect();
+    let mut kept = BTreeSet::new();
+    for (_, all) in versions.iter().filter(|(name, _)| !dropped.contains(**name)) {
+        // A disk that was lost may come back with other data under the same name, which supersedes nothing.
+        let time = |saved: &SavedVolume| Timestamp::parse(&saved.time).unwrap_or_default();
+        let newest = all.first().map_or_default(|(_, saved)| time(saved));
+        let (mut seen, mut superseded) = (BTreeSet::new(), newest);
+        for (backup, saved) in all {
+            if seen.insert(&saved.content.data) && newest.since(superseded) < KEEP_OTHER_DATA {
+                kept.insert(backup.id.as_str());
+            }
+            superseded = time(saved);
+        }
+    }
     if keeps_history {
         let last_of_day: BTreeMap<_, _> = backups.iter().map(|one| (one.time.split('T').next(), &*one.id)).collect();
         kept.extend(last_of_day.into_values().rev().take(1 + KEPT_DAYS));
@@ -97,6 +112,15 @@ mod tests {
         assert_eq!(left(&all, &["a"], true), "2b 3b 4b 6b");
         assert_eq!(left(&all, &["a", "b"], true), "");
         assert_eq!(held_versions(&all).values().map(Vec::len).collect::<Vec<_>>(), [6, 1]);
+    }
+
+    #[test]
+    fn other_data_under_the_same_name_does_not_displace_the_last_version() {
+        let mut all = history("1a 1a 1a 1a");
+        for backup in &mut all[2..] {
+            backup.volumes[0].content.data = Some(shoal_procedure::copies::DataIdentity::default());
+        }
+        assert_eq!(left(&all, &[], false), "1a 3a");
     }
 
     #[test]

@@ -89,12 +89,22 @@ pub struct RestoreOptions {
     pub saved_at: Option<Timestamp>,
     /// Whether replaced data is deleted if the trash cannot take it.
     pub accepts_loss: bool,
-    /// Whether the node admits no further pod to the volume, and waits until the caller has stopped the others.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub waits_for_pods: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<RestoreMode>,
     /// The node's own repository of automatic copies, which it then reads directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_repository: Option<String>,
+}
+
+/// The variants of a restore for one claim.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreMode {
+    /// Only prepares [`Self::ReplaceInUse`], while the pods still run.
+    Stage,
+    /// The node admits no further pod to the volume, and waits until the caller has stopped the others.
+    ReplaceInUse,
+    /// The volume is on another node, and has this resource version. Data that the node has kept of it is set aside.
+    Rescue(String),
 }
 
 /// The import of one volume, which has no key.

@@ -54,6 +54,7 @@ pub use files::{ByteRange, FileStore};
 pub use generated_key::GeneratedKey;
 pub use held::{expired_copies, held_versions};
 pub use import::ImportLink;
+pub use job::RestoreMode;
 pub use job::{DirectoryProbe, HostPathState, ImportJob, ImportOrigin, NodeHoldings, VolumeScan};
 pub use job::{JOB_VERSION, JobOutcome, JobStream, JobVolume, NodeSurvey, RestoreOptions, VolumeJob};
 pub use location::{RepositoryLocation, RepositorySecrets};

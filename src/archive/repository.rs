@@ -11,11 +11,12 @@ use rustic_core::{PruneOptions, ReadBackend as _, Repository, WriteBackend as _}
 
 use crate::backend::ResticBackend;
 use crate::catalog::{BackupCatalog, BackupListing, CLUSTER};
-use crate::check::check;
+use crate::check::{check, is_whole};
 use crate::directory::DRAFT_SUFFIX;
 use crate::error::Error;
 use crate::files::FileStore;
 use crate::generated_key::{GeneratedKey, add_key_file};
+use crate::held::held_versions;
 use crate::location::{RepositoryLocation, RepositorySecrets};
 use crate::lock::{LockMode, RepositoryLock};
 use crate::manifest::BackupManifest;
@@ -149,6 +150,19 @@ impl BackupRepository {
         problems
     }
 
+    /// The volumes whose newest version lacks a file, or has a damaged index or tree.
+    pub fn find_damaged(&self) -> Result<BTreeSet<String>, Error> {
+        let backups = self.list()?.backups;
+        let mut damaged = BTreeSet::new();
+        for (name, versions) in held_versions(&backups) {
+            let trees: Result<Vec<_>, _> = versions.iter().take(1).map(|(_, saved)| tree_id(&saved.content)).collect();
+            let found = trees.and_then(|trees| is_whole(&self.volume(&self.store, name)?.open()?, &trees));
+            damaged.extend((!found.unwrap_or(false)).then(|| name.to_owned()));
+        }
+        // A store that has failed altogether says nothing about the volumes.
+        self.store.directories(VOLUMES).map(|_| damaged).map_err(Error::from)
+    }
+
     /// Applies the result of `select`, and deletes all data that no backup needs. Returns the deleted backups' IDs.
     ///
     /// Fails with [`Error::Locked`] if any lease exists. It can be interrupted at any point and run again.
@@ -230,9 +244,14 @@ impl BackupRepository {
         if !volume.backend.exists()? {
             return Ok(());
         }
-        let repository = volume.open()?;
         let saved = backups.iter().flat_map(|backup| backup.volumes.iter().map(move |volume| (backup, volume)));
         let needed: Vec<_> = saved.filter(|(_, volume)| volume.name == name).collect();
+        // This needs no free space, and works on a damaged copy. Only Shoal writes to these repositories.
+        if self.is_generated && needed.is_empty() {
+            remove_drafts(&**store, &volume.backend.location())?;
+            return remove_repository(&volume.backend);
+        }
+        let repository = volume.open()?;
         let snapshots = repository.get_all_snapshots()?;
         let mut unneeded: BTreeSet<_> =
             snapshots.iter().filter(|one| one.hostname == HOST).map(|one| one.id).collect_tree();
@@ -247,12 +266,7 @@ impl BackupRepository {
         }
         collect_garbage(&repository, &unneeded.iter().copied().collect::<Vec<_>>())?;
         remove_drafts(&**store, &volume.backend.location())?;
-        if unneeded.len() == snapshots.len() {
-            for kind in [FileType::Index, FileType::Pack, FileType::Key, FileType::Config] {
-                volume.backend.list(kind)?.iter().try_for_each(|id| volume.backend.remove(kind, id, false))?;
-            }
-        }
-        Ok(())
+        if unneeded.len() == snapshots.len() { remove_repository(&volume.backend) } else { Ok(()) }
     }
 
     fn catalog(&self, store: &Arc<dyn FileStore>) -> BackupCatalog {
@@ -312,6 +326,14 @@ fn collect_garbage(repository: &Repository<OpenStatus>, snapshots: &[SnapshotId]
     options.max_unused = LimitOption::Percentage(10);
     options.max_repack = LimitOption::Percentage(25);
     Ok(repository.prune(&options, repository.prune_plan(&options)?)?)
+}
+
+/// No file is removed before those that refer to it.
+fn remove_repository(backend: &ResticBackend) -> Result<(), Error> {
+    for kind in [FileType::Snapshot, FileType::Index, FileType::Pack, FileType::Key, FileType::Config] {
+        backend.list(kind)?.iter().try_for_each(|id| backend.remove(kind, id, false))?;
+    }
+    Ok(())
 }
 
 fn remove_drafts(store: &dyn FileStore, directory: &str) -> Result<(), Error> {

@@ -210,8 +210,9 @@ pub(crate) fn warn_of_host_paths(progress: &DrainProgress, node: &str) {
 fn warn_of_volumes(progress: &DrainProgress, node: &str) {
     for volume in &progress.local_volumes {
         eprintln!(
-            "warning: the only copy of volume {volume} is on node {node}; it stays on that disk, pods cannot use it \
-             any more, and `shoal down --purge` deletes it"
+            "warning: the only current copy of volume {volume} is on node {node}; it stays on that disk, and `shoal down --purge` \
+             deletes it. Pods cannot use it any more, but `{}` brings back its automatic copy",
+            shoal_plan::storage::rescue::command(node)
         );
     }
 }

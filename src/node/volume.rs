@@ -8,6 +8,8 @@ use shoal_model::CollectTree as _;
 
 /// The name of the built-in provisioner, and of the driver in its volumes.
 pub const PROVISIONER: &str = "local.shoal.dev";
+/// Follows the name of a volume in that of its former data, which a rescue has set aside. No object name has it.
+pub const SET_ASIDE: &str = "_kept_";
 /// The parameter of a class, and attribute of a volume, that says how its size is enforced.
 pub const ENFORCE: &str = "enforce";
 /// Driver of `local` volumes that were made by hand. No CSI driver's name has a slash.

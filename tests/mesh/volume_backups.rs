@@ -190,7 +190,9 @@ fn existing_data_is_replaced_only_on_request(node: &Machine, repository: &Reposi
     // The pod of the backup belongs to another node, so the restore has replaced the running one.
     wait_until("the pod runs again", PATIENCE, || {
         let state = node.try_kubectl(&["get", "pod/db-0", "-o=jsonpath={.spec.nodeName} {.status.phase}"])?;
-        if state.trim() == "c Running" { Ok(()) } else { Err(state) }
+        same(state.trim(), "c Running")?;
+        // The status may still be that of the backup.
+        node.try_kubectl(&["exec", "db-0", "--", "cat", "/data/table"])
     });
     let refusal = repository.run(node, &["restore"], &["--overwrite-volumes"]).expect_err("the pod runs");
     assert!(refusal.contains("a pod uses the volume") && refusal.contains("nothing was changed"), "{refusal}");

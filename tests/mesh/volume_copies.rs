@@ -28,6 +28,14 @@ spec:
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 16Mi } } }
 "#;
+const BARE_POD: &str = r#"
+apiVersion: v1
+kind: Pod
+metadata: { name: reader }
+spec:
+  containers: [{ name: main, image: "shoal.local/toolbox:latest", imagePullPolicy: IfNotPresent, command: [sleep] }]
+  volumes: [{ name: data, persistentVolumeClaim: { claimName: data-db-0 } }]
+"#;
 const ROWS: &str = "rows-that-only-the-owner-may-read";
 
 #[test]
@@ -43,7 +51,7 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
     assert!(status.starts_with("Status    healthy\nOne copy"), "{status}");
 
     let token = a.token(&[]);
-    let others = ["b", "c"].map(|name| Machine::joined(&segment, name, "embedded", &a, &token));
+    let mut others = ["b", "c"].map(|name| Machine::joined(&segment, name, "embedded", &a, &token));
     let copy =
         wait_until("the volume has a copy", 2 * PATIENCE, || copies(&a, "automatic")?.pop().ok_or(String::new()));
     let holder = others.iter().find(|machine| copy["node"] == *machine.name).expect("another node holds it");
@@ -67,6 +75,8 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
     assert!(rescue(&a, &["--yes"]).expect_err("the node is up").contains("node a is up"));
     wait_until("three nodes vote", PATIENCE, || same(a.voters()?.len(), 3));
     fs::write(file(&a, "table"), "newer").expect("a file");
+    a.apply(BARE_POD);
+    wait_until("the bare pod is scheduled", PATIENCE, || same(a.field("pod/reader", ".spec.nodeName").as_str(), "a"));
     a.kill_9();
     wait_for_status(holder, "shoal volume rescue --node a");
     let refusal = holder.try_shoal(&["leave", &holder.name]).expect_err("the node must stay");
@@ -81,6 +91,7 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
     wait_for_starts(&file(holder, "starts"), 2);
     assert_eq!(fs::read_to_string(file(holder, "table")).expect("the file"), ROWS);
     assert_eq!(holder.field("statefulset/db", ".metadata.generation"), generation);
+    wait_until("the bare pod follows", PATIENCE, || same(&holder.field("pod/reader", ".spec.nodeName"), &holder.name));
     rescue(holder, &["--yes"]).expect("a repeated rescue has nothing to do");
 
     a.up(&[]);
@@ -90,6 +101,21 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
         let holders: Vec<_> = copies(holder, "automatic")?.iter().map(|copy| copy["node"] == *holder.name).collect();
         same(holders, vec![false])
     });
+
+    // A rescue onto the returned node installs the copy, and keeps the data that is there.
+    let lost = holder.name.clone();
+    a.kubectl(&["cordon", "b", "c"]);
+    others.iter_mut().filter(|machine| machine.name == lost).for_each(Machine::kill_9);
+    wait_for_status(&a, &format!("shoal volume rescue --node {lost}"));
+    assert!(a.shoal(&["volume", "rescue", "--node", &lost, "--yes"]).contains("stays there under another name"));
+    assert_eq!(fs::read_to_string(file(&a, "table")).expect("the file"), ROWS);
+    let volumes =
+        fs::read_dir(a.data.join("volumes")).expect("the volumes").map(|entry| entry.expect("an entry").path());
+    let kept: Vec<_> = volumes.filter(|path| path.is_dir() && path.display().to_string().contains("_kept_")).collect();
+    assert_eq!(
+        kept.iter().map(|path| fs::read_to_string(path.join("table")).expect("the file")).collect::<Vec<_>>(),
+        ["newer"]
+    );
 }
 
 fn copies(api: &Machine, kind: &str) -> Result<Vec<Value>, String> {

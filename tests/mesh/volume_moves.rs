@@ -171,7 +171,7 @@ fn bad_requests_change_nothing(database: &Database<'_>, target: &Machine) {
     umount2(&volumes, MntFlags::MNT_DETACH).expect("the small disk is unmounted");
     assert!(full.as_ref().is_err_and(|message| message.contains("has no space for the copy")), "{full:?}");
     fs::create_dir_all(database.path(target, "")).expect("a directory");
-    refused(&[CLAIM, "w"], "holds an older copy");
+    refused(&[CLAIM, "w"], "holds data from an earlier time");
     fs::remove_dir(volumes.join(&database.volume)).expect("the directory is untouched");
     assert_eq!(database.api.field("pod/db-0", ".metadata.uid"), pod);
 }

@@ -212,7 +212,7 @@ impl VolumeCopies {
         while let Some(task) = state.next_task(view).filter(|_| may_copy) {
             let source = match &task {
                 CopyTask::Copy { volume, .. } => view.volumes.get(volume).map_or_default(|volume| volume.node.clone()),
-                CopyTask::Prune { .. } => String::new(),
+                CopyTask::Check { .. } | CopyTask::Prune { .. } => String::new(),
             };
             state.running.insert(task.clone(), source);
             let (this, view) = (self.clone(), view.clone());
@@ -250,7 +250,7 @@ impl Handler<Self> for VolumeCopies {
             CopyRequest::List => {
                 CopyResponse::List(holders.state.lock().versions(&view).take(MAX_LISTED).cloned().collect())
             }
-            CopyRequest::LastCopies(node) => CopyResponse::LastCopies(holders.state.lock().last_copies(&view, &node)),
+            CopyRequest::LastCopies(node) => CopyResponse::LastCopies(holders.last_copies(&view, &node)),
             CopyRequest::Rescue(json) => {
                 let request = shoal_model::json_text::read(json.as_bytes());
                 let request = request.map_err(|error| Rejection::Failed(error.to_string()))?;

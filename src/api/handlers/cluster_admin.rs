@@ -12,6 +12,7 @@ mod input;
 mod member_list;
 mod preview_input;
 pub(crate) mod preview_turns;
+mod routes;
 pub(crate) mod sessions;
 mod token_limits;
 mod undo;
@@ -31,6 +32,7 @@ use self::access::{AccessRoute, AdminRequest, check_revocable_name, check_user_n
 use self::bodies::{MoveRequest, NoOptions, RecoverRequest, RevokeBody, RotateBody};
 use self::input::{name, read};
 pub use self::member_list::{count_members, members};
+use self::routes::{AdminRoute, parse};
 use self::token_limits::token_request;
 pub use self::token_limits::{DEFAULT_TOKEN_TTL, MAX_TOKEN_USES};
 use super::backup;
@@ -188,30 +190,6 @@ pub trait ClusterAdmin: Send + Sync + 'static {
     async fn admin_kubeconfig(&self, lifetime: Duration) -> Result<String, Status>;
 }
 
-/// What a request asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Ask {
-    Members,
-    Quorum,
-    Status,
-    MemberReport(String),
-    Tunnels(String),
-    Drain(String),
-    Recovery,
-    Recover,
-    Backup,
-    BackupBeforeRestore,
-    AutomaticCopies,
-    RescueVolumes,
-    Restore(backup::RestoreStep),
-    MoveActor(String),
-    Leave(String),
-    CreateToken,
-    Tokens,
-    RevokeToken(String),
-    Access(AccessRoute),
-}
-
 /// Whether a path is one of the cluster's own.
 pub fn is_cluster_path(path: &str) -> bool {
     path.split('/').find(|part| !part.is_empty()) == Some("shoal")
@@ -272,13 +250,13 @@ impl AdminHandler<'_> {
             return Err(Status::bad_request(format!("this path takes no query parameters, but got {name:?}")));
         }
         let cluster = self.cluster.cloned().ok_or_else(unavailable)?;
-        if ask == Ask::Backup {
+        if ask == AdminRoute::Backup {
             return backup::backup(self.registry, cluster.fingerprint()).await;
         }
         let perform = async {
             match ask {
-                Ask::Restore(step) => backup::serve_restore(self.registry, step, incoming).await,
-                Ask::Access(route) => serve_access(&*cluster, route, incoming).await,
+                AdminRoute::Restore(step) => backup::serve_restore(self.registry, step, incoming).await,
+                AdminRoute::Access(route) => serve_access(&*cluster, route, incoming).await,
                 ask => perform(cluster, ask, incoming.body).await,
             }
         };
@@ -297,41 +275,41 @@ fn explain_sources(cluster: Option<Arc<dyn ClusterAdmin>>) -> explain::ExplainSo
     }
 }
 
-async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: Ask, body: Body) -> Result<Value, Status> {
+async fn perform(cluster: Arc<dyn ClusterAdmin>, ask: AdminRoute, body: Body) -> Result<Value, Status> {
     match ask {
-        Ask::Members => cluster.members().await,
-        Ask::MemberReport(name) => cluster.member_report(&name).await,
-        Ask::Tunnels(name) => Ok(json!(cluster.tunnels(&name).await?)),
-        Ask::Quorum => cluster.quorum().await,
-        Ask::Status => Ok(json!(cluster.status(PodScope::Cluster).await?)),
-        Ask::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
+        AdminRoute::Members => cluster.members().await,
+        AdminRoute::MemberReport(name) => cluster.member_report(&name).await,
+        AdminRoute::Tunnels(name) => Ok(json!(cluster.tunnels(&name).await?)),
+        AdminRoute::Quorum => cluster.quorum().await,
+        AdminRoute::Status => Ok(json!(cluster.status(PodScope::Cluster).await?)),
+        AdminRoute::Drain(name) => Ok(json!(cluster.drain(&name, read(body).await?).await?)),
         // Served before: they need the store.
-        Ask::Backup | Ask::Restore(_) | Ask::Access(_) => Err(Status::no_such_path()),
-        Ask::BackupBeforeRestore => Ok(json!(cluster.back_up_before_restore().await)),
-        Ask::AutomaticCopies => Ok(json!(cluster.automatic_copies().await?)),
-        Ask::RescueVolumes => {
+        AdminRoute::Backup | AdminRoute::Restore(_) | AdminRoute::Access(_) => Err(Status::no_such_path()),
+        AdminRoute::BackupBeforeRestore => Ok(json!(cluster.back_up_before_restore().await)),
+        AdminRoute::AutomaticCopies => Ok(json!(cluster.automatic_copies().await?)),
+        AdminRoute::RescueVolumes => {
             let request: Option<RescueRequest> = read(body).await?;
             Ok(json!(cluster.rescue_volumes(request.ok_or_else(|| Status::bad_request("the body is empty"))?).await?))
         }
-        Ask::Recovery => cluster.recovery().await,
-        Ask::Recover => {
+        AdminRoute::Recovery => cluster.recovery().await,
+        AdminRoute::Recover => {
             let wanted: RecoverRequest = read(body).await?;
             cluster.recover(wanted.dry_run, &wanted.given_up).await
         }
-        Ask::MoveActor(actor) => {
+        AdminRoute::MoveActor(actor) => {
             let wanted: MoveRequest = read(body).await?;
             cluster.move_actor(&actor, wanted.node.as_deref()).await
         }
-        Ask::Leave(name) => {
+        AdminRoute::Leave(name) => {
             let NoOptions {} = read(body).await?;
             cluster.leave(&name).await
         }
-        Ask::Tokens => cluster.tokens().await,
-        Ask::RevokeToken(id) => {
+        AdminRoute::Tokens => cluster.tokens().await,
+        AdminRoute::RevokeToken(id) => {
             let NoOptions {} = read(body).await?;
             cluster.revoke_token(&id).await
         }
-        Ask::CreateToken => {
+        AdminRoute::CreateToken => {
             let (ttl, uses, control) = token_request(body).await?;
             cluster.create_token(ttl, uses, control).await
         }
@@ -374,47 +352,4 @@ fn unavailable() -> Status {
     let mut status = Status::new(Reason::ServiceUnavailable, "this node is not a member of a cluster yet");
     status.retry_after_seconds = Some(1);
     status
-}
-
-fn parse(method: &str, path: &str) -> Result<Ask, Status> {
-    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let ["shoal", "v1", rest @ ..] = parts.as_slice() else { return Err(Status::no_such_path()) };
-    if let Some(route) = AccessRoute::parse(method, rest) {
-        return Ok(Ask::Access(route));
-    }
-    match (method, rest) {
-        ("GET" | "HEAD", ["members"]) => Ok(Ask::Members),
-        ("GET" | "HEAD", ["members", node, "report"]) => Ok(Ask::MemberReport(name(node)?)),
-        ("GET" | "HEAD", ["members", node, "tunnels"]) => Ok(Ask::Tunnels(name(node)?)),
-        ("GET" | "HEAD", ["quorum"]) => Ok(Ask::Quorum),
-        ("GET" | "HEAD", ["status"]) => Ok(Ask::Status),
-        ("POST", ["members", node, "drain"]) => Ok(Ask::Drain(name(node)?)),
-        ("GET" | "HEAD", ["recover"]) => Ok(Ask::Recovery),
-        ("POST", ["recover"]) => Ok(Ask::Recover),
-        ("GET", ["backup"]) => Ok(Ask::Backup),
-        ("POST", ["backup", "before-restore"]) => Ok(Ask::BackupBeforeRestore),
-        ("GET", ["volumes", "copies"]) => Ok(Ask::AutomaticCopies),
-        ("POST", ["volumes", "rescue"]) => Ok(Ask::RescueVolumes),
-        ("POST", ["restore", step @ ..]) => backup::RestoreStep::parse(step).map(Ask::Restore),
-        ("POST", ["actors", actor, "move"]) => Ok(Ask::MoveActor(name(actor)?)),
-        ("POST", ["members", node, "leave"]) => Ok(Ask::Leave(name(node)?)),
-        ("GET" | "HEAD", ["tokens"]) => Ok(Ask::Tokens),
-        ("POST", ["tokens"]) => Ok(Ask::CreateToken),
-        ("DELETE", ["tokens", id]) => Ok(Ask::RevokeToken(name(id)?)),
-        (
-            _,
-            ["members" | "tokens" | "quorum" | "status" | "recover" | "backup" | "restore"]
-            | ["members", _, "leave" | "drain" | "report" | "tunnels"]
-            | ["actors", _, "move"]
-            | ["tokens", _]
-            | ["volumes", "copies" | "rescue"]
-            | ["authority" | "users"]
-            | ["authority", "rotate" | "finish"]
-            | ["users", "revoke"],
-        ) => Err(Status::new(
-            Reason::MethodNotAllowed,
-            "the server does not allow this method on the requested resource",
-        )),
-        _ => Err(Status::no_such_path()),
-    }
 }

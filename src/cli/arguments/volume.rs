@@ -109,6 +109,9 @@ pub struct VolumeRestoreFlags {
     /// The automatic copy or the backup, as `shoal volume copies` names it [default: the newest]
     #[arg(long, value_name = "ID")]
     pub copy: Option<String>,
+    /// Proceed even if the trash cannot hold the current data, which is then lost
+    #[arg(long)]
+    pub accept_data_loss: bool,
     /// Take the data from this repository instead of an automatic copy
     #[arg(long, value_name = "REPOSITORY", requires = "passphrase_file")]
     pub repository: Option<PathBuf>,

@@ -193,6 +193,8 @@ fn row(copy: ListedCopy) -> Vec<String> {
     };
     let age = match copy.time.as_deref().and_then(Timestamp::parse) {
         _ if kind == "live" => "current".to_owned(),
+        // Pods may have written to it for any time since.
+        _ if kind == "live,orphaned" => "<unknown>".to_owned(),
         Some(time) => human_duration(SystemClock.now().since(time).as_secs() as i64),
         None => "<unknown>".to_owned(),
     };

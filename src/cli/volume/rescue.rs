@@ -14,7 +14,7 @@ use crate::backup::progress::describe_size;
 use crate::client::{self, JSON, Session, escape};
 use crate::failure::Failure;
 use shoal_actors::cluster::backups::volumes::blocking;
-use shoal_actors::cluster::volume_copies::rescue::install;
+use shoal_actors::cluster::volume_copies::rescue::{InstallOptions, install};
 use shoal_archive::{BackupCoordinator, BackupManifest, BackupRepository, SavedVolume};
 use shoal_kube::print::human_duration;
 use shoal_model::Timestamp;
@@ -25,24 +25,29 @@ use shoal_world::clock::{Clock as _, SystemClock};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Long enough for an election.
 const API_TIMEOUT: Duration = Duration::from_mins(1);
-const NO_COPY: &str = "no node that is up has an automatic copy of it; `shoal volume restore` can take one from a \
-    repository";
+const NO_COPY: &str = "no node that is up has such an automatic copy; `shoal volume copies` lists what there is";
 
 /// Runs `shoal volume rescue`.
 pub(super) async fn rescue_node(session: &Session, node: &str, options: &RescueOptions) -> Result<(), Failure> {
     check_quorum(session, node).await?;
-    let request = RescueRequest { scope: RescueScope::Node(node.to_owned()), copy: None, step: RescueStep::Plan };
-    restore_copies(session, request, options).await?;
-    if !options.dry_run {
-        eprintln!("If the machine does not come back, remove its node: shoal leave {node} --force");
-    }
-    Ok(())
+    let request = RescueRequest {
+        scope: RescueScope::Node(node.to_owned()),
+        copy: None,
+        accept_data_loss: false,
+        step: RescueStep::Plan,
+    };
+    restore_copies(session, request, options).await
 }
 
 /// Runs `shoal volume restore` for the PersistentVolume `name`.
 pub(super) async fn restore(session: &Session, name: &str, flags: &VolumeRestoreFlags) -> Result<(), Failure> {
     let scope = RescueScope::Volume(name.to_owned());
-    let request = RescueRequest { scope, copy: flags.copy.clone(), step: RescueStep::Plan };
+    let request = RescueRequest {
+        scope,
+        copy: flags.copy.clone(),
+        accept_data_loss: flags.accept_data_loss,
+        step: RescueStep::Plan,
+    };
     let Some(path) = &flags.repository else { return restore_copies(session, request, &flags.options).await };
     let (location, secrets) = read_repository_flags(path, flags.passphrase_file.as_deref(), &flags.s3)?;
     let open = move || {
@@ -82,7 +87,8 @@ async fn restore_backup(
         async move { send(session, &request).await.map(drop).map_err(|failure| failure.message().to_owned()) }
     };
     let stop_pods = |is_first| step(RescueStep::StopPods { is_first });
-    let installed = install(coordinator, (&volume, object.to_string().into()), version, None, stop_pods).await;
+    let installing = InstallOptions { accepts_loss: request.accept_data_loss, ..InstallOptions::default() };
+    let installed = install(coordinator, (&volume, &object), version, installing, stop_pods).await;
     installed.map_err(|why| failed(&why))?;
     if volume.source != volume.target {
         let commit = RescueStep::Commit { source: volume.source.clone(), target: volume.target.clone() };
@@ -117,7 +123,12 @@ async fn restore_copies(session: &Session, mut request: RescueRequest, options: 
     };
     let possible: Vec<_> = planned.iter().filter(|one| one.error.is_none() && one.copy.is_some()).cloned().collect();
     if !confirm(&planned.iter().map(line).collect::<Vec<_>>(), &possible, options)? {
-        return print_json(&planned, options);
+        print_json(&planned, options)?;
+        return if possible.len() < planned.len() {
+            Err(Failure::new("not all volumes can be restored"))
+        } else {
+            Ok(())
+        };
     }
     let mut from = None;
     // A copy that is made after the question must not take the place of the one that was shown.

@@ -214,7 +214,7 @@ fn tend_local(
     if super::volume::is_away(node, snapshot) {
         let message = format!(
             "the data exists only on node {node}, which is dead or removed; pods that use the claim stay \
-                 Pending until it returns"
+                 Pending until it returns, or `shoal volume rescue` restores a copy"
         );
         return Ok(expansion::announce(
             claim.object,

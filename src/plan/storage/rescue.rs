@@ -19,6 +19,9 @@ pub struct RescueRequest {
     /// The [`AutomaticCopy::id`] to use in place of the newest.
     #[serde(default)]
     pub copy: Option<String>,
+    /// Whether data that is replaced in place may be lost if the trash cannot take it.
+    #[serde(default)]
+    pub accept_data_loss: bool,
     pub step: RescueStep,
 }
 
@@ -69,7 +72,7 @@ pub struct RescuedVolume {
     pub copy: Option<AutomaticCopy>,
     /// Why the volume is not brought back.
     pub error: Option<String>,
-    /// Why its pods will not run on the target.
+    /// What the owner must know first, such as that its pods will not run on the target.
     pub warning: Option<String>,
     pub is_restored: bool,
 }

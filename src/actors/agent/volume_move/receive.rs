@@ -150,7 +150,8 @@ impl Receiver {
         let (local, volume) = (&self.mover.local, &state.volume);
         if self.mover.has_data(volume).await? {
             let path = local.path(volume)?;
-            return Err(Error::Config(format!("{} holds an older copy; move it out of the way", path.display())));
+            let cause = "holds data from an earlier time on this node; move it out of the way";
+            return Err(Error::Config(format!("{} {cause}", path.display())));
         }
         let (disk, needed_bytes) = (local.clone(), self.offer.needed_bytes);
         blocking(move || disk.check_space(needed_bytes)).await?;

@@ -212,7 +212,7 @@ pub fn is_system_path(path: &Path) -> bool {
 }
 
 /// The owner removes the annotation to move a project, and may put it on a claim that has data.
-fn is_pin(claim: &Object) -> bool {
+pub(crate) fn is_pin(claim: &Object) -> bool {
     let has_size = || claim.value().is_ok_and(|claim| text(&claim, "/spec/resources/requests/storage") == "16Mi");
     let is_marked = select::annotation(claim, "local.shoal.dev/pinned").is_some();
     select::label(claim, PROJECT_LABEL).is_some()

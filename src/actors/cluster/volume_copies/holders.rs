@@ -50,6 +50,8 @@ pub struct CopyHolders {
 struct HolderSurvey {
     /// The start of the last survey that has finished.
     finished: Option<Timestamp>,
+    /// The copies that the node was last allowed to release.
+    expendable: Vec<String>,
     /// The [`NodeHoldings::backups`] of which `backups` is the content.
     listed: BTreeSet<String>,
     backups: Vec<BackupManifest>,
@@ -113,11 +115,21 @@ impl CopyHolders {
 
     /// Whether this leader has read the repositories of all other nodes.
     pub(super) fn knows_all_except(&self, source: &str) -> bool {
-        let is_known = |node: &str| {
-            let is_surveyed = self.surveys.lock().get(node).is_some_and(|survey| survey.finished.is_some());
-            is_surveyed && self.state.lock().disks.get(node).is_none_or(|disk| disk.problem.is_none())
-        };
-        self.cache.snapshot().nodes().all().all(|(node, _)| **node == *source || is_known(node))
+        self.cache.snapshot().nodes().all().all(|(node, _)| **node == *source || self.knows(node))
+    }
+
+    fn knows(&self, node: &str) -> bool {
+        let is_surveyed = self.surveys.lock().get(node).is_some_and(|survey| survey.finished.is_some());
+        is_surveyed && self.state.lock().disks.get(node).is_none_or(|disk| disk.problem.is_none())
+    }
+
+    /// See [`CopyState::last_copies`]. A node that has not reported may have that of any volume whose node is down.
+    pub(super) fn last_copies(&self, view: &CopyView, holder: &str) -> Vec<String> {
+        let is_unknown = view.is_up(holder) && self.key().is_some() && !self.knows(holder);
+        let mut last = self.state.lock().last_copies(view, holder);
+        let stranded = view.volumes.values().find(|volume| is_unknown && !view.is_up(&volume.node));
+        last.extend(stranded.map(|volume| format!("possibly those of node {}", volume.node)));
+        last
     }
 
     /// Surveys the nodes that are due. With `is_urgent`, all that have volumes or copies are.
@@ -130,7 +142,9 @@ impl CopyHolders {
             let may_hold = |disk: &NodeDisk| !disk.copies.is_empty() || disk.problem.is_some();
             let is_holder = self.state.lock().disks.get(node).is_some_and(may_hold);
             if is_holder || homes.contains(node) {
-                return is_urgent || age >= SURVEY_INTERVAL;
+                let expendable = self.state.lock().expendable(view, node);
+                let is_outdated = self.surveys.lock().get(node).is_some_and(|survey| survey.expendable != expendable);
+                return is_urgent || is_outdated || age >= SURVEY_INTERVAL;
             }
             !homes.is_empty() && age >= IDLE_SURVEY_INTERVAL
         };
@@ -144,7 +158,7 @@ impl CopyHolders {
     pub(super) async fn survey(&self, node: &str, view: &CopyView, is_own_task: bool) {
         let Some(key) = self.key() else { return };
         let expendable = self.state.lock().expendable(view, node);
-        let job = VolumeJob::Holdings { repository: key.repository_name(), expendable };
+        let job = VolumeJob::Holdings { repository: key.repository_name(), expendable: expendable.clone() };
         let request = async { request_job(&mut *self.writer.connect(node).await?, &job).await };
         let holdings = match timeout(HOLDINGS_TIMEOUT, request).await {
             Ok(Ok(JobOutcome::Holdings(holdings))) => holdings,
@@ -155,7 +169,9 @@ impl CopyHolders {
             None => drop(self.state.lock().disks.remove(node)),
         }
         // Until here, an urgent survey must not take the node for one without copies.
-        self.surveys.lock().entry(node.to_owned()).or_default().finished = Some(view.now);
+        let mut surveys = self.surveys.lock();
+        let survey = surveys.entry(node.to_owned()).or_default();
+        (survey.finished, survey.expendable) = (Some(view.now), expendable);
     }
 
     async fn record(&self, node: &str, holdings: NodeHoldings, view: &CopyView, is_own_task: bool) {
@@ -172,6 +188,7 @@ impl CopyHolders {
                 copies.extract_if(.., |name, _| !holdings.held.contains(name)).map(|(name, _)| name).collect();
             disk.copies = copies;
             disk.expired = expired_copies(backups, &BTreeSet::new(), true).deleted.len();
+            disk.history = expired_copies(backups, &BTreeSet::new(), false).deleted.len();
             disk.problem = problem.map(|error| format!("{} on node {node} cannot be read: {error}", holdings.path));
         }
         (disk.surveyed, disk.live) = (view.now, holdings.live);

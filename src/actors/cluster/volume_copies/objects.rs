@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 
+use crate::cluster::backups::host_paths::is_pin;
 use crate::cluster::volume_coverage::{claim_of, is_excluded};
 use shoal_controllers::storage::PersistentVolumes;
 use shoal_controllers::storage::moves::rescue::rescued_from;
 use shoal_kube::json::text;
+use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_mesh::member::View;
 use shoal_model::{NodeId, ObjectKey, Scope, Timestamp};
@@ -38,12 +40,14 @@ fn volume(store: &Store, record: &Record) -> Option<LiveVolume> {
     let value = object.value().ok().filter(mapping::has_data)?;
     let [namespace, claim] = ["namespace", "name"].map(|field| text(&value, &format!("/spec/claimRef/{field}")));
     let claim = store.get(&ObjectKey::new(id::PERSISTENT_VOLUME_CLAIMS, namespace, claim)).map(|claim| claim.object());
-    let is_ephemeral = claim.is_some_and(|claim| owner::controller(&claim).is_some_and(|owner| owner.kind == "Pod"));
+    let is_ephemeral = |claim: &Object| owner::controller(claim).is_some_and(|owner| owner.kind == "Pod");
+    // The copy of a claim that only pins a Compose project would suggest that its host paths have one.
+    let needs_no_copy = claim.is_some_and(|claim| is_ephemeral(&claim) || is_pin(&claim));
     Some(LiveVolume {
         claim: claim_of(&value),
         node: mapping::node_of(&value)?.to_owned(),
         created: Timestamp::parse(text(&value, "/metadata/creationTimestamp")).unwrap_or_default(),
-        is_excluded: is_ephemeral || is_excluded(store, &value),
+        is_excluded: needs_no_copy || is_excluded(store, &value),
         is_moving: ActiveMove::of(&object).is_some(),
         rescued_from: rescued_from(&object),
     })

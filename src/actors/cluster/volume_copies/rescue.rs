@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::holders::CopyHolders;
 use crate::cluster::backups::volumes::blocking;
-use shoal_archive::{BackupCoordinator, HostedVolume, MAX_PARALLEL_NODES, RestoreOptions, SavedVolume};
+use shoal_archive::{BackupCoordinator, HostedVolume, MAX_PARALLEL_NODES, RestoreMode, RestoreOptions, SavedVolume};
 use shoal_controllers::storage::moves::rescue::{self as planner, RescueFacts};
+use shoal_kube::json::text;
 use shoal_kube::resource::id;
 use shoal_kube::status::Reason;
 use shoal_model::{ObjectKey, Timestamp};
@@ -21,9 +23,9 @@ use shoal_plan::cluster::restore;
 use shoal_plan::storage::local;
 use shoal_plan::storage::rescue::{RescueReport, RescueRequest, RescueScope, RescueStep, RescuedVolume};
 use shoal_plan::{Command, Snapshot};
-use shoal_procedure::copies::CopyPlace;
 use shoal_registry::Caller;
 use shoal_registry::identity::{Identity, MASTERS};
+use shoal_view::Stored as _;
 use shoal_world::task::spawn_bounded;
 
 /// The node has fenced the volume by then, so that the replacements of its pods wait.
@@ -133,7 +135,7 @@ impl Rescue {
         let Some(first) = volumes.first() else { return };
         let steps = async {
             for volume in &volumes {
-                Box::pin(restore_copy(holders, volume)).await?;
+                Box::pin(restore_copy(holders, volume, self.request.accept_data_loss)).await?;
             }
             if first.source != first.target {
                 for volume in &volumes {
@@ -186,47 +188,70 @@ async fn plan_once(holders: &CopyHolders, request: &RescueRequest) -> Result<Vec
         versions.max_by_key(|copy| copy.time).cloned()
     };
     let spare_bytes = |node: &str| state.disks.get(node).map_or(0, |disk| disk.spare_bytes);
-    let facts = RescueFacts { is_up: &|node| view.is_up(node), copy_of: &copy_of, spare_bytes: &spare_bytes };
+    let has_data = |node: &str, name: &str| state.disks.get(node).map(|disk| disk.live.contains(name));
+    let is_up = |node: &str| view.is_up(node);
+    let facts = RescueFacts { is_up: &is_up, copy_of: &copy_of, spare_bytes: &spare_bytes, has_data: &has_data };
     planner::plan(&request.scope, &snapshot, &facts)
 }
 
-async fn restore_copy(holders: &CopyHolders, volume: &RescuedVolume) -> Result<(), String> {
+async fn restore_copy(holders: &CopyHolders, volume: &RescuedVolume, accepts_loss: bool) -> Result<(), String> {
     let found = volume.copy.as_ref().and_then(|copy| Some((&copy.holder, holders.version(copy)?)));
     let (holder, version) = found.ok_or("its copy has expired")?;
     let record = holders.writer.store().get(&ObjectKey::new(id::PERSISTENT_VOLUMES, "", &volume.volume));
-    let object = record.ok_or("it was deleted")?.value.clone();
+    let object = record.ok_or("it was deleted")?.object().value().map_err(|error| error.to_string())?;
     let repository = holders.open(holder, false).await.map_err(|error| error.to_string())?;
     let shared = repository.clone();
     let lease = blocking(move || Ok(shared.lease_for_reading())).await.map_err(|error| error.to_string())?;
     let coordinator = BackupCoordinator::new(&holders.writer, repository, lease);
     let held_repository = holders.key().filter(|_| *holder == volume.target).map(|key| key.repository_name());
     let stop = |is_first| stop_pods(holders, &volume.volume, is_first);
-    let result = install(&coordinator, (volume, object), &version, held_repository, stop).await;
+    let result =
+        install(&coordinator, (volume, &object), &version, InstallOptions { held_repository, accepts_loss }, stop)
+            .await;
     coordinator.release().await;
+    if let Some(disk) = holders.state.lock().disks.get_mut(holder).filter(|_| result.is_err()) {
+        disk.check_after = Some(holders.writer.now());
+    }
     result
 }
 
-/// Puts `version` on the target of `volume`, whose PersistentVolume is `object`. Other data there goes to the trash.
+/// Where [`install`] reads the data, and what it may do with other data.
+#[derive(Default)]
+pub struct InstallOptions {
+    /// See [`RestoreOptions::held_repository`].
+    pub held_repository: Option<String>,
+    pub accepts_loss: bool,
+}
+
+/// Puts `version` on the target of `volume`, whose PersistentVolume is `object`.
 ///
-/// If the volume stays on its node, `stop_pods` is called each second, with `true` at first.
+/// If the volume stays on its node, its data goes to the trash. Once the new data is staged, `stop_pods` is then called
+/// each second, with `true` at first.
 pub async fn install<F: Future<Output = Result<(), String>>>(
     coordinator: &BackupCoordinator<'_>,
-    (volume, object): (&RescuedVolume, bytes::Bytes),
+    (volume, object): (&RescuedVolume, &Value),
     version: &SavedVolume,
-    held_repository: Option<String>,
+    InstallOptions { held_repository, accepts_loss }: InstallOptions,
     stop_pods: impl Fn(bool) -> F,
 ) -> Result<(), String> {
     let RescuedVolume { claim, source, target, .. } = volume;
-    let hosted = HostedVolume { name: version.name.clone(), claim: claim.clone(), node: target.clone(), object };
+    let (name, node) = (version.name.clone(), target.clone());
+    let hosted = HostedVolume { name, claim: claim.clone(), node, object: object.to_string().into() };
     let on_target = |why: String| format!("node {target}: {why}");
-    let survey = coordinator.survey(target, std::slice::from_ref(&hosted)).await.map_err(on_target)?;
-    let (saved_at, waits_for_pods) = (Timestamp::parse(&version.time), source == target);
-    let mut copies = survey.copies.values().flatten();
-    if !waits_for_pods && copies.any(|copy| copy.place == CopyPlace::Live && Some(copy.time) == saved_at) {
-        return Ok(());
+    let saved_at = Timestamp::parse(&version.time);
+    let options = RestoreOptions { claim: claim.clone(), saved_at, accepts_loss, mode: None, held_repository };
+    let (hosted, options) = (&hosted, &options);
+    let restore = move |overwrite, mode| async move {
+        let options = RestoreOptions { mode: Some(mode), ..options.clone() };
+        let is_written = coordinator.restore(hosted, &version.content, overwrite, options).await.map_err(on_target)?;
+        is_written.then_some(()).ok_or_else(|| on_target("other data has appeared".into()))
+    };
+    if source != target {
+        return restore(false, RestoreMode::Rescue(text(object, "/metadata/resourceVersion").to_owned())).await;
     }
-    let options =
-        RestoreOptions { claim: claim.clone(), saved_at, accepts_loss: false, waits_for_pods, held_repository };
+    let survey = coordinator.survey(target, std::slice::from_ref(hosted)).await.map_err(on_target)?;
+    let has_data = !survey.present.is_empty();
+    restore(has_data, RestoreMode::Stage).await?;
     let stopping = async {
         for round in 0_u64.. {
             sleep(STOP_INTERVAL).await;
@@ -236,10 +261,8 @@ pub async fn install<F: Future<Output = Result<(), String>>>(
     };
     tokio::select! {
         biased;
-        restored = coordinator.restore(&hosted, &version.content, !survey.present.is_empty(), options) => {
-            restored.map_err(on_target)?.then_some(()).ok_or_else(|| on_target("other data has appeared".into()))
-        }
-        Err(why) = stopping, if waits_for_pods => Err(why),
+        restored = restore(has_data, RestoreMode::ReplaceInUse) => restored,
+        Err(why) = stopping => Err(why),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Carries out one copy, or one pruning of a holder.
+//! Carries out one task on a holder: a copy, a check or pruning.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -48,6 +48,20 @@ pub(super) async fn run(
             if !matches!(&result, Err(Error::Io(error)) if error.kind() == io::ErrorKind::Interrupted) {
                 copy.record(volume, result.err()).await;
             }
+        }
+        CopyTask::Check { holder } => {
+            let check = async {
+                let repository = holders.open(holder, false).await?;
+                blocking(move || repository.find_damaged()).await
+            };
+            let damaged = check
+                .await
+                .inspect_err(|error| tracing::warn!(holder, %error, "failed to check the copies of volumes"));
+            for volume in damaged.iter().flatten() {
+                let message = format!("the copy of volume {volume} on node {holder} is damaged");
+                holders.writer.record_event(true, "VolumeCopyFailed", message).await;
+            }
+            holders.state.lock().record_check(holder, damaged.ok(), holders.writer.now());
         }
         CopyTask::Prune { holder, dropped, keeps_history } => {
             let result = prune(holders, holder, dropped.clone(), *keeps_history).await;

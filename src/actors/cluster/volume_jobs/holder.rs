@@ -14,6 +14,8 @@ use shoal_world::task::spawn_blocking;
 
 /// The share of the disk that the copies may fill.
 const SHARE_PERCENT: u64 = 20;
+/// Pruning rewrites manifests before it can free any space.
+const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 
 /// The repositories on this node.
 pub(super) struct CopyHolder {
@@ -71,7 +73,9 @@ impl CopyHolder {
         let (this, used_bytes) = (self.clone(), AtomicU64::new(used_bytes));
         let admit: PackAdmission = Arc::new(move |bytes| {
             let total_bytes = used_bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
-            let cause = if bytes >= this.local.spare_bytes()? {
+            let cause = if is_pruning && bytes <= MAX_MANIFEST_BYTES {
+                return Ok(());
+            } else if bytes >= this.local.spare_bytes()? {
                 "its disk has no free space beyond the reserve for agent.least_free_disk".to_owned()
             } else if !is_pruning && total_bytes > this.share_bytes()? {
                 format!("copies may fill {SHARE_PERCENT} % of its disk, which is {} MiB", this.share_bytes()? >> 20)

@@ -10,6 +10,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
 
 use super::{JobResult, NodePods, VolumeWorker, decode, repository};
+use shoal_archive::RestoreMode;
 use shoal_archive::{
     ByteMeter, JobLink, JobOutcome, JobVolume, NodeSurvey, RestoreOptions, SavedContent, VolumeRepository,
 };
@@ -62,15 +63,22 @@ impl VolumeWorker {
     ) -> JobResult<JobOutcome> {
         let volume = decode(job_volume)?;
         let path = self.local.path(&volume)?;
+        let (is_rescue, installed_origin) = match &options.mode {
+            Some(RestoreMode::Rescue(version)) => (true, format!("rescue:{}@{version}", content.tree)),
+            _ => (false, format!("backup:{}", content.tree)),
+        };
         match (path.try_exists()?, overwrite) {
-            (true, false) => return Ok(JobOutcome::Kept),
+            // The volume has not changed since an interrupted rescue installed this data, so no pod has had it.
+            (true, _) if is_rescue && self.has_origin(&path, &installed_origin).await => {
+                return Ok(JobOutcome::Restored);
+            }
+            (true, false) if !is_rescue => return Ok(JobOutcome::Kept),
             (false, true) => return Err("the volume has left the node since the restore began".into()),
             _ => {}
         }
         self.check_not_moving(&volume)?;
-        let _fence = if options.waits_for_pods { Some(self.wait_for_pods(&volume, link).await?) } else { None };
-        if overwrite && !self.local.users(&volume).await?.is_empty() {
-            return Err("a pod uses the volume; stop it before you overwrite the data".into());
+        if overwrite {
+            self.check_replaceable(&volume, &options).await?;
         }
         let repository = match &options.held_repository {
             Some(name) => VolumeRepository::new(Arc::new(self.holder.store(name)?), &job_volume.name, &job_volume.key)?,
@@ -79,20 +87,28 @@ impl VolumeWorker {
         let unrecorded = || DataIdentity { volume: volume.handle.clone(), created: Timestamp(0) };
         let data = content.data.clone().unwrap_or_else(unrecorded);
         let time = options.saved_at.unwrap_or_else(|| self.clock.now());
-        let finished = CopyLabel { data: data.clone(), time, origin: format!("backup:{}", content.tree) };
+        let finished = CopyLabel { data: data.clone(), time, origin: installed_origin };
         let origin = format!("{}{}", LocalVolumes::UNFINISHED, content.tree);
+        let prepared = CopyLabel { data: data.clone(), time: self.clock.now(), origin: format!("{origin}:complete") };
         let unfinished = CopyLabel { data, time: self.clock.now(), origin };
         let _hold = self.local.hold_unfinished(&volume).await;
         let staged = self.local.staged_path(&volume)?;
         let restored = async {
-            self.stage_or_resume(&volume, &unfinished, content.disk_bytes).await?;
-            let destination = staged.clone();
-            let meter = self.space_meter(link);
-            spawn_blocking(move || repository.restore(&content, &destination, &meter)).await??;
+            if !self.has_origin(&staged, &prepared.origin).await {
+                self.stage_or_resume(&volume, &unfinished, content.disk_bytes).await?;
+                self.extract(repository, content, &staged, link).await?;
+            }
+            let mut _fence = None;
+            match options.mode {
+                Some(RestoreMode::Stage) => {
+                    self.local.set_label(&staged, prepared).await?;
+                    return Ok(JobOutcome::Restored);
+                }
+                Some(RestoreMode::ReplaceInUse) => _fence = Some(self.wait_for_pods(&volume, link).await?),
+                Some(RestoreMode::Rescue(_)) => self.local.set_aside(&volume, self.clock.now()).await?,
+                None => {}
+            }
             self.check_not_moving(&volume)?;
-            // The flush may take long, and after a crash during it the data must still be resumed or expire.
-            let written = File::open(&staged)?;
-            spawn_blocking(move || nix::unistd::syncfs(written)).await??;
             self.local.set_label(&staged, finished).await?;
             if overwrite {
                 let request =
@@ -105,12 +121,38 @@ impl VolumeWorker {
         };
         let restored = restored.await;
         // A failure of the repository also ends the connection. After one of this node, the space is needed more.
-        if restored.is_err() && link.is_cancelled() && self.is_resumable(&staged, &unfinished).await {
+        if restored.is_err() && link.is_cancelled() && self.has_origin(&staged, &unfinished.origin).await {
             self.local.set_label(&staged, CopyLabel { time: self.clock.now(), ..unfinished }).await?;
         } else if restored.is_err() {
             self.remove(&staged).await;
         }
         restored
+    }
+
+    async fn check_replaceable(&self, volume: &NodeVolume, options: &RestoreOptions) -> JobResult<()> {
+        if options.mode.is_none() && !self.local.users(volume).await?.is_empty() {
+            return Err("a pod uses the volume; stop it before you overwrite the data".into());
+        }
+        // The pods must not stop for a restore that is then refused.
+        let needs_trash = options.mode.is_some() && !options.accepts_loss;
+        if needs_trash && !self.local.fits_trash(std::slice::from_ref(volume)).await? {
+            return Err("the trash cannot keep the current data; with --accept-data-loss that data is lost".into());
+        }
+        Ok(())
+    }
+
+    async fn extract(
+        &self,
+        from: VolumeRepository,
+        content: SavedContent,
+        staged: &Path,
+        link: &JobLink,
+    ) -> JobResult<()> {
+        let (destination, meter) = (staged.to_owned(), self.space_meter(link));
+        spawn_blocking(move || from.restore(&content, &destination, &meter)).await??;
+        // The flush may take long, and after a crash during it the data must still be resumed or expire.
+        let written = File::open(staged)?;
+        Ok(spawn_blocking(move || nix::unistd::syncfs(written)).await??)
     }
 
     /// Keeps new pods from the volume for as long as the result exists, and waits until the others have released it.
@@ -128,7 +170,7 @@ impl VolumeWorker {
 
     async fn stage_or_resume(&self, volume: &NodeVolume, label: &CopyLabel, disk_bytes: u64) -> JobResult<()> {
         let staged = self.local.staged_path(volume)?;
-        if !self.is_resumable(&staged, label).await {
+        if !self.has_origin(&staged, &label.origin).await {
             self.local.stage(volume).await?;
             if LocalVolumes::is_image(volume) {
                 File::create_new(&staged)?;
@@ -140,8 +182,8 @@ impl VolumeWorker {
         Ok(spawn_blocking(move || local.check_space(disk_bytes.saturating_sub(used_bytes(&staged)?))).await??)
     }
 
-    async fn is_resumable(&self, staged: &Path, unfinished: &CopyLabel) -> bool {
-        self.local.label(staged).await.ok().flatten().is_some_and(|label| label.origin == unfinished.origin)
+    async fn has_origin(&self, path: &Path, origin: &str) -> bool {
+        self.local.label(path).await.ok().flatten().is_some_and(|label| label.origin == origin)
     }
 
     /// A move stages its copy at the same path as a restore, and then deletes the source.

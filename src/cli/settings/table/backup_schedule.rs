@@ -12,7 +12,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     one(
         "backup.automatic",
         "true or false",
-        "Whether each replica writes encrypted backups of all objects to `automatic-backups` in its data directory: at least every 12 hours if they changed, and before a restore, an upgrade or a finalization.",
+        "Whether each replica writes encrypted backups of all objects to `automatic-backups` in its data directory, and each local volume has an encrypted copy on another node.",
         |s, v| parse::truth(v).map(|automatic| s.node.backup.automatic = automatic),
     ).live(),
     many(

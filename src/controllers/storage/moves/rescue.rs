@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::fit::{PodFit, replacement};
 use super::stored::{self, StoredMove};
 use super::{start, users};
 use crate::scheduler::Scheduler;
-use shoal_kube::json::{at, text};
+use shoal_kube::json::{at, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
 use shoal_model::Timestamp;
@@ -26,6 +26,8 @@ pub struct RescueFacts<'a> {
     /// The copy to use for a volume.
     pub copy_of: &'a dyn Fn(&str) -> Option<AutomaticCopy>,
     pub spare_bytes: &'a dyn Fn(&str) -> u64,
+    /// Whether a node has data of a volume; `None` if that is not known.
+    pub has_data: &'a dyn Fn(&str, &str) -> Option<bool>,
 }
 
 /// The volume `name`, and those that share a pod with it.
@@ -44,19 +46,8 @@ pub fn plan(
     snapshot: &Snapshot,
     facts: &RescueFacts<'_>,
 ) -> Result<Vec<Vec<RescuedVolume>>, String> {
-    let names: Vec<String> = match scope {
-        RescueScope::Node(node) if (facts.is_up)(node) => {
-            return Err(format!(
-                "node {node} is up: `shoal drain {node}` moves its volumes without any loss, and `shoal volume restore` \
-                 brings back data that it has lost"
-            ));
-        }
-        RescueScope::Node(node) => {
-            let own = volumes(snapshot).filter(|volume| volume.home.as_ref() == Some(node));
-            let claim = |volume: &Object| stored::claim_key(volume).and_then(|key| snapshot.get(&key));
-            let wanted = own.filter(|volume| start::is_worth_moving(volume, claim(volume.object).map(Arc::as_ref)));
-            wanted.map(|volume| volume.object.key.name.to_string()).collect()
-        }
+    let names = match scope {
+        RescueScope::Node(node) => lost_volumes(node, snapshot, facts)?,
         RescueScope::Volume(name) => vec![name.clone()],
     };
     let mut cluster = snapshot.clone();
@@ -77,8 +68,13 @@ pub fn plan(
             outcome.error = bare.map(|pod| format!("pod {} has no controller that would recreate it", pod.key.name));
         } else {
             place(&members, &pods, &mut cluster, facts, &mut outcome);
-            if matches!(scope, RescueScope::Node(_)) {
-                outcome.error = outcome.error.take().or_else(|| other_data(&members, &pods, snapshot));
+            let left_behind = other_data(&members, &pods, snapshot, facts);
+            match scope {
+                RescueScope::Node(_) => outcome.error = outcome.error.take().or(left_behind),
+                RescueScope::Volume(_) if members.len() > 1 => {
+                    outcome.warning = Some("its pods wait until their other claims are restored or recreated".into());
+                }
+                RescueScope::Volume(_) => {}
             }
         }
         let selected = members.iter().filter(|member| names.iter().any(|name| **name == *member.key.name));
@@ -87,13 +83,33 @@ pub fn plan(
     Ok(planned)
 }
 
+/// A node that is up has lost volumes if it has rejoined with an empty disk.
+fn lost_volumes(node: &str, snapshot: &Snapshot, facts: &RescueFacts<'_>) -> Result<Vec<String>, String> {
+    let own = volumes(snapshot).filter(|volume| volume.home.as_deref() == Some(node));
+    let claim = |volume: &Object| stored::claim_key(volume).and_then(|key| snapshot.get(&key));
+    let wanted = own.filter(|volume| start::is_worth_moving(volume, claim(volume.object).map(Arc::as_ref)));
+    let mut names: Vec<_> = wanted.map(|volume| volume.object.key.name.to_string()).collect();
+    if (facts.is_up)(node) {
+        names.retain(|name| (facts.has_data)(node, name) == Some(false));
+        if names.is_empty() {
+            return Err(format!("node {node} is up; `shoal drain {node}` moves its volumes without any loss"));
+        }
+    }
+    Ok(names)
+}
+
 fn describe(volume: &Object, facts: &RescueFacts<'_>, outcome: RescuedVolume) -> RescuedVolume {
     let obstacle = if StoredMove::of(volume).is_busy() {
         Some("it is being moved; wait for the end of the move, or run `shoal volume cancel`".to_owned())
     } else {
         (local::state(volume) != Some(local::PROVISIONED)).then(|| "it is not provisioned".to_owned())
     };
+    let is_set_aside =
+        outcome.source != outcome.target && (facts.has_data)(&outcome.target, &volume.key.name) == Some(true);
+    let set_aside =
+        is_set_aside.then(|| "that node has former data of it, which stays there under another name".to_owned());
     RescuedVolume {
+        warning: outcome.warning.clone().or(set_aside),
         volume: volume.key.name.to_string(),
         claim: stored::claim_key(volume).map_or_default(|key| format!("{}/{}", key.namespace, key.name)),
         copy: (facts.copy_of)(&volume.key.name),
@@ -131,12 +147,21 @@ fn place(
     }
 }
 
-/// A pod that started elsewhere without its host paths would look healthy, and have lost that data.
-fn other_data(members: &[&Arc<Object>], pods: &[&Arc<Object>], snapshot: &Snapshot) -> Option<String> {
-    let path = pods.iter().flat_map(|pod| removal::host_paths(pod)).next();
-    let cause = path.map(|path| format!("host path {path} has no automatic copy"));
+/// A pod that started elsewhere without its host paths would look healthy, and have lost that data. One whose volumes
+/// are on two nodes could not run again, even if its machine returned.
+fn other_data(
+    members: &[&Arc<Object>],
+    pods: &[&Arc<Object>],
+    snapshot: &Snapshot,
+    facts: &RescueFacts<'_>,
+) -> Option<String> {
+    let path = pods.iter().flat_map(|pod| removal::host_paths(pod)).next().map(|path| format!("host path {path}"));
+    let uncopied = members.iter().find(|member| members.len() > 1 && (facts.copy_of)(&member.key.name).is_none());
+    let claim =
+        uncopied.and_then(|member| stored::claim_key(member)).map(|key| format!("its pod's claim {}", key.name));
+    let cause = path.or(claim).map(|data| format!("{data} has no automatic copy"));
     let cause = cause.or_else(|| members.iter().find_map(|member| start::volume_obstacle(member, snapshot)))?;
-    Some(format!("{cause}; `shoal volume restore` brings back the claim anyway"))
+    Some(format!("{cause}; `shoal volume restore` brings back single claims anyway"))
 }
 
 /// Assigns the volume to `target` in one write, which only the volume controller's user may make, and then announces it.
@@ -177,11 +202,16 @@ pub fn release_pods(node: &str, snapshot: &Snapshot) -> Vec<Command> {
     let mut commands = Vec::new();
     for pod in snapshot.pods_on(node).filter(|pod| rescued.contains(pod.uid()) && !waiting.contains(pod.uid())) {
         commands.push(write::force_delete(pod));
-        if let Some(mut body) = pod.value().ok().filter(|_| removal::is_bare(pod) && !pod.is_terminating()) {
+        // A pod that the node's failure has evicted is still wanted, unlike one that a user has deleted.
+        let is_evicted =
+            |pod: &Value| list(pod, "/status/conditions").iter().any(|one| text(one, "/type") == "DisruptionTarget");
+        let is_wanted = |body: &Value| removal::is_bare(pod) && (!pod.is_terminating() || is_evicted(body));
+        if let Some(mut body) = pod.value().ok().filter(is_wanted) {
             // Its generic ephemeral volumes are created again.
             let volumes = at(&body, "/spec/volumes").clone();
             body = replacement(body);
             write::set_at(&mut body, &["spec", "volumes"], volumes);
+            body.get_mut("metadata").and_then(|metadata| metadata.as_object_mut()?.remove("uid"));
             commands.push(Command::Create { resource: id::PODS, namespace: pod.key.namespace.to_string(), body });
         }
     }

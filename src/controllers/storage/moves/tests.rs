@@ -288,11 +288,13 @@ fn move_is_refused_for_a_pinned_claim() {
     assert!(state == MoveState::Failed && detail.contains("local.shoal.dev/pinned"), "{detail}");
 }
 
-/// Node `a` is down, and `c` holds all copies.
+/// Node `a` is down, and `c` holds copies of all volumes but `cache`.
 fn plan_rescue(cluster: &mut TestCluster, scope: &RescueScope) -> Vec<Vec<RescuedVolume>> {
     cluster.set_node_ready("a", "Unknown");
-    let copy_of = |_: &str| Some(AutomaticCopy { holder: "c".into(), ..AutomaticCopy::default() });
-    let facts = RescueFacts { is_up: &|node| node != "a", copy_of: &copy_of, spare_bytes: &|_| 1 };
+    let copy_of =
+        |name: &str| (name != "cache").then(|| AutomaticCopy { holder: "c".into(), ..AutomaticCopy::default() });
+    let facts =
+        RescueFacts { is_up: &|node| node != "a", copy_of: &copy_of, spare_bytes: &|_| 1, has_data: &|_, _| None };
     rescue::plan(scope, &cluster.snapshot, &facts).unwrap()
 }
 
@@ -335,4 +337,13 @@ fn rescue_goes_where_the_pod_fits_and_leaves_a_pod_with_host_data_alone() {
     cluster.edit(&ObjectKey::new(id::NODES, "", "b"), |node| node["metadata"]["labels"]["disk"] = "fast".into());
     let planned = plan_rescue(&mut cluster, &RescueScope::Volume("x".into())).concat();
     assert_eq!((&*planned[0].target, &planned[0].warning), ("b", &None));
+}
+
+#[test]
+fn rescue_does_not_split_the_volumes_of_a_pod() {
+    let mut cluster = cluster(&["cache", "x"], &[user("p", &["cache", "x"])]);
+    let planned = plan_rescue(&mut cluster, &RescueScope::Node("a".into())).concat();
+    assert!(planned[1].error.as_ref().unwrap().starts_with("its pod's claim cache has no automatic copy"));
+    let planned = plan_rescue(&mut cluster, &RescueScope::Volume("x".into())).concat();
+    assert!(planned[0].error.is_none() && planned[0].warning.as_ref().unwrap().contains("other claims"));
 }

@@ -8,6 +8,7 @@ use super::schedule::GRACE;
 use super::state::{CopyState, CopyTask, CopyView, LiveVolume};
 use crate::storage::coverage::BackupCoverage;
 use crate::storage::rescue;
+use shoal_node::volume::SET_ASIDE;
 
 /// The most entries of each list.
 const MAX_NAMED: usize = 100;
@@ -70,6 +71,12 @@ impl CopyState {
                      `shoal volume copies pv/{name}` shows its path"
                 );
                 add(&mut report.returned, &sentence);
+            }
+            let set_aside = format!("{name}{SET_ASIDE}");
+            for (node, disk) in self.disks.iter().filter(|_| volume.rescued_from.is_some()) {
+                for kept in disk.live.range(set_aside.clone()..).take_while(|kept| kept.starts_with(&set_aside)) {
+                    add(&mut report.returned, &format!("node {node} keeps former data of {label} in volumes/{kept}"));
+                }
             }
             if volume.is_excluded {
                 continue;

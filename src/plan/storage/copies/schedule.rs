@@ -39,17 +39,26 @@ impl CopyState {
         };
         let has_backlog =
             self.running.keys().any(|task| matches!(task, CopyTask::Copy { volume, .. } if is_backlog(volume)));
-        due.into_iter().find_map(|(_, name, volume)| {
+        let copy = due.into_iter().find_map(|(_, name, volume)| {
             let must_wait = self.running.values().any(|node| *node == volume.node) || (has_backlog && is_backlog(name));
             let holder = self.choose_holder(view, name, volume).filter(|holder| !must_wait && is_free(holder))?;
             Some(CopyTask::Copy { holder: holder.to_owned(), volume: name.clone() })
-        })
+        });
+        let is_due = |disk: &NodeDisk| !disk.copies.is_empty() && disk.check_after.is_some_and(|time| time <= view.now);
+        let unchecked = self.disks.iter().find(|(holder, disk)| is_free(holder) && is_due(disk));
+        copy.or_else(|| unchecked.map(|(holder, _)| CopyTask::Check { holder: holder.clone() }))
     }
 
     /// The copies on `holder` that may yield to its pods: those of volumes whose data is in place, or was deleted there.
     pub fn expendable(&self, view: &CopyView, holder: &str) -> Vec<String> {
         let held = self.disks.get(holder).into_iter().flat_map(|disk| &disk.copies);
-        held.filter(|(name, copy)| !self.may_be_last(view, name, copy)).map(|(name, _)| name.clone()).collect()
+        let has_other_data =
+            |copy: &HeldCopy| copy.versions.array_windows().any(|[one, other]| one.data_id != other.data_id);
+        let mut held: Vec<_> =
+            held.filter(|(name, copy)| !self.may_be_last(view, name, copy) && !has_other_data(copy)).collect();
+        // The holder releases the last one first.
+        held.shared_sort_by_key(|(_, copy)| copy.versions.first().map(|newest| newest.disk_bytes));
+        held.into_iter().map(|(name, _)| name.clone()).collect()
     }
 
     /// When the volume's next copy is due; `None` if it gets none now.
@@ -83,7 +92,10 @@ impl CopyState {
         let candidates = self.disks.iter().filter_map(|(holder, disk)| {
             let node = view.nodes.get(holder)?;
             let is_current = current == Some(holder);
-            let is_usable = (node.is_up || is_current) && disk.problem.is_none() && !disk.released.contains(name);
+            let is_usable = (node.is_up || is_current)
+                && disk.problem.is_none()
+                && !disk.released.contains(name)
+                && !disk.damaged.contains(name);
             let was_full = self.attempts.get(name).is_some_and(|attempt| attempt.full.contains(holder));
             let rank =
                 (!was_full, is_current, disk.room_bytes > 0, !node.is_cordoned, node.zone != *zone, disk.room_bytes);
@@ -95,11 +107,13 @@ impl CopyState {
     fn pruning(&self, view: &CopyView, holder: &str, disk: &NodeDisk) -> Option<CopyTask> {
         let unneeded = disk.copies.iter().filter(|(name, copy)| self.is_unneeded(view, holder, name, copy));
         let dropped: BTreeSet<String> = unneeded.map(|(name, _)| name).chain(&disk.released).cloned().collect();
-        let has_history = disk.copies.values().any(|copy| copy.versions.len() > 1);
+        let has_history = disk.history > 0;
         // The history may have the only good version of a volume that is about to be rescued.
         let all_are_live = disk.copies.iter().all(|(name, copy)| !self.may_be_last(view, name, copy));
-        let is_pressed = all_are_live && (disk.is_short || (disk.spare_bytes == 0 && has_history));
-        let is_due = !dropped.is_empty() || disk.is_short || is_pressed || disk.expired >= PRUNE_BATCH;
+        // A volume that has never fitted may not fit without the history of the others either.
+        let has_outgrown = disk.refused.iter().any(|name| disk.copies.contains_key(name));
+        let is_pressed = all_are_live && (has_outgrown || (disk.spare_bytes == 0 && has_history));
+        let is_due = !dropped.is_empty() || !disk.refused.is_empty() || is_pressed || disk.expired >= PRUNE_BATCH;
         (is_due && disk.problem.is_none() && disk.prune_after <= view.now).then(|| CopyTask::Prune {
             holder: holder.to_owned(),
             dropped,
@@ -116,7 +130,8 @@ impl CopyState {
         }
         let Some(volume) = view.volumes.get(name) else { return false };
         let other = self.newest(name, &|node| node != holder && node != volume.node && view.is_up(node));
-        volume.is_excluded || other.is_some_and(|(_, other)| other.time() > copy.time())
+        let is_damaged = self.disks.get(holder).is_some_and(|disk| disk.damaged.contains(name));
+        volume.is_excluded || is_damaged || other.is_some_and(|(_, other)| other.time() > copy.time())
     }
 
     /// Whether the volume's node is down or lacks the data. Only the removal of both the node and the volume ends that.

@@ -13,6 +13,8 @@ const MAX_INTERVAL: Duration = Duration::from_hours(24);
 const FREEZE_FACTOR: u32 = 10_000;
 /// Copying takes at most 2 % of the time.
 const WORK_FACTOR: u32 = 50;
+/// From the first survey of a holder. Later checks are daily.
+const FIRST_CHECK_DELAY: Duration = Duration::from_hours(1);
 const RETRY: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(1));
 
 /// The objects that the decisions depend on.
@@ -80,9 +82,14 @@ pub struct NodeDisk {
     pub released: BTreeSet<String>,
     /// The number of its backups that pruning would delete.
     pub expired: usize,
-    /// Whether a copy has failed for lack of room since the last pruning.
-    pub is_short: bool,
+    /// The same without the history of earlier days.
+    pub history: usize,
+    /// The volumes whose newest version there cannot be restored.
+    pub damaged: BTreeSet<String>,
+    /// The volumes that have found no room since the last pruning.
+    pub refused: BTreeSet<String>,
     pub prune_after: Timestamp,
+    pub check_after: Option<Timestamp>,
     /// Why its repository cannot be read.
     pub problem: Option<String>,
 }
@@ -117,6 +124,8 @@ pub struct CopyAttempt {
 pub enum CopyTask {
     /// Copies the volume and the others of its pod, if any of them has changed.
     Copy { holder: String, volume: String },
+    /// Looks for damaged copies.
+    Check { holder: String },
     /// Deletes the copies of the volumes `dropped`, and expired versions of the others.
     Prune { holder: String, dropped: BTreeSet<String>, keeps_history: bool },
 }
@@ -149,7 +158,7 @@ impl CopyCost {
 
 impl CopyTask {
     pub fn holder(&self) -> &str {
-        let (Self::Copy { holder, .. } | Self::Prune { holder, .. }) = self;
+        let (Self::Copy { holder, .. } | Self::Check { holder } | Self::Prune { holder, .. }) = self;
         holder
     }
 }
@@ -170,6 +179,10 @@ impl CopyState {
     /// Forgets what no longer exists, and notes the deleted volumes.
     pub fn observe(&mut self, view: &CopyView) {
         self.disks.retain(|node, _| view.nodes.contains_key(node));
+        for disk in self.disks.values_mut() {
+            disk.check_after.get_or_insert(view.now + FIRST_CHECK_DELAY);
+            disk.damaged.retain(|name| disk.copies.contains_key(name));
+        }
         self.attempts.retain(|name, attempt| {
             view.volumes.get(name).is_some_and(|volume| *attempt.node.get_or_insert(volume.node.clone()) == volume.node)
         });
@@ -201,15 +214,28 @@ impl CopyState {
             attempt.full.extend(failure.is_full.then(|| holder.to_owned()));
         }
         if let Some(disk) = self.disks.get_mut(holder) {
-            disk.is_short |= failure.is_some_and(|failure| failure.is_full);
+            disk.refused.extend(volumes.iter().filter(|_| failure.is_some_and(|failure| failure.is_full)).cloned());
         }
     }
 
     /// Records the end of pruning on `holder`.
     pub fn record_pruning(&mut self, holder: &str, has_failed: bool, now: Timestamp) {
         if let Some(disk) = self.disks.get_mut(holder) {
-            disk.is_short &= has_failed;
-            disk.prune_after = if has_failed { now + MIN_INTERVAL } else { now };
+            if has_failed {
+                (disk.prune_after, disk.check_after) = (now + MIN_INTERVAL, Some(now));
+            } else {
+                disk.refused.clear();
+            }
+        }
+    }
+
+    /// Records the end of a check of `holder`; `None` if it has failed.
+    pub fn record_check(&mut self, holder: &str, damaged: Option<BTreeSet<String>>, now: Timestamp) {
+        let Some(disk) = self.disks.get_mut(holder) else { return };
+        disk.check_after = Some(now + if damaged.is_some() { MAX_INTERVAL } else { MIN_INTERVAL });
+        if let Some(damaged) = damaged {
+            disk.prune_after = if damaged.is_subset(&disk.damaged) { disk.prune_after } else { now };
+            disk.damaged = damaged;
         }
     }
 
@@ -219,9 +245,10 @@ impl CopyState {
         view.is_up(&volume.node) && self.disks.get(&volume.node).is_some_and(|disk| disk.live.contains(name))
     }
 
-    /// The newest copy of the volume on a node that `accepts` selects.
+    /// The newest intact copy of the volume on a node that `accepts` selects.
     pub fn newest(&self, volume: &str, accepts: &dyn Fn(&str) -> bool) -> Option<(&str, &HeldCopy)> {
-        let copies = self.disks.iter().filter_map(|(node, disk)| Some((node.as_str(), disk.copies.get(volume)?)));
+        let intact = self.disks.iter().filter(|(_, disk)| !disk.damaged.contains(volume));
+        let copies = intact.filter_map(|(node, disk)| Some((node.as_str(), disk.copies.get(volume)?)));
         copies.filter(|(node, _)| accepts(node)).max_by_key(|(_, copy)| copy.time())
     }
 

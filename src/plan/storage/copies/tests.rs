@@ -1,3 +1,5 @@
+//! The schedule of automatic copies, as a leader sees it.
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -46,6 +48,14 @@ impl Cluster {
         self.state.next_task(&self.view)
     }
 
+    /// Like [`Self::wait`], where checks find no damage.
+    fn wait_checked(&mut self, minutes: u64) -> Option<CopyTask> {
+        let task = self.wait(minutes);
+        let Some(CopyTask::Check { holder }) = task else { return task };
+        self.state.record_check(&holder, Some(BTreeSet::new()), self.view.now);
+        self.wait(0)
+    }
+
     fn copy(&mut self, holder: &str, cost: CopyCost) {
         let versions = vec![AutomaticCopy { time: self.view.now, ..AutomaticCopy::default() }];
         let source = self.view.volumes["db"].node.clone();
@@ -91,7 +101,7 @@ fn interval_is_stretched_by_freezes_and_work_also_for_a_new_leader() {
             let frozen_for = Duration::from_millis(frozen_millis);
             cluster.copy("b", CopyCost { took: Duration::from_secs(took_seconds), frozen_for });
             cluster.state.attempts.retain(|_, _| !is_new_leader);
-            assert_eq!(cluster.wait(minutes - 1), None);
+            assert_eq!(cluster.wait_checked(minutes - 1), None);
             assert_eq!(cluster.wait(1), copy_to("b"), "the holder stays, although c has more room");
         }
     }
@@ -141,7 +151,7 @@ fn copy_of_a_deleted_claim_expires_with_the_trash() {
     cluster.copy("b", CopyCost::default());
     cluster.view.volumes.clear();
     assert_eq!(cluster.wait(0), None);
-    assert_eq!(cluster.wait(24 * 60 - 1), None);
+    assert_eq!(cluster.wait_checked(24 * 60 - 1), None);
     assert_eq!(cluster.wait(1), drop_from("b"));
 }
 
@@ -150,7 +160,7 @@ fn full_holder_is_pruned_and_then_avoided_and_reported() {
     let mut cluster = Cluster::new();
     cluster.wait(1);
     cluster.fail("c", CopyCost::default(), true);
-    let pruning = CopyTask::Prune { holder: "c".into(), dropped: BTreeSet::new(), keeps_history: false };
+    let pruning = CopyTask::Prune { holder: "c".into(), dropped: BTreeSet::new(), keeps_history: true };
     assert_eq!(cluster.wait(0), Some(pruning));
     cluster.state.record_pruning("c", false, cluster.view.now);
     assert_eq!((cluster.wait(0), cluster.problems()), (None, Vec::new()));
@@ -159,6 +169,21 @@ fn full_holder_is_pruned_and_then_avoided_and_reported() {
     assert_eq!(cluster.problems(), ["volume db has no copy on another node: the cause"]);
     cluster.copy("b", CopyCost::default());
     assert!(cluster.problems().is_empty());
+    cluster.fail("b", CopyCost::default(), true);
+    assert!(matches!(cluster.wait(0), Some(CopyTask::Prune { keeps_history: false, .. })), "it has outgrown the room");
+}
+
+#[test]
+fn damaged_copy_does_not_count_and_is_replaced() {
+    let mut cluster = Cluster::new();
+    cluster.wait(59);
+    cluster.copy("c", CopyCost::default());
+    assert_eq!(cluster.wait(1), Some(CopyTask::Check { holder: "c".into() }));
+    cluster.state.record_check("c", Some(BTreeSet::from(["db".into()])), cluster.view.now);
+    assert_eq!(cluster.state.report(&cluster.view).copied, 0);
+    assert_eq!(cluster.wait(0), drop_from("c"));
+    cluster.disk("c").copies.clear();
+    assert_eq!(cluster.wait(0), copy_to("c"));
 }
 
 #[test]

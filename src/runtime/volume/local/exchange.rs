@@ -13,7 +13,7 @@ use super::trash_entry::{TrashCause, TrashEntry, TrashNote};
 use crate::error::Error;
 use crate::volume::persistent::unless_missing;
 use shoal_model::Timestamp;
-use shoal_node::volume::NodeVolume;
+use shoal_node::volume::{NodeVolume, SET_ASIDE};
 use shoal_procedure::copies::deletion::{DeletionCause, Disposal};
 use shoal_procedure::copies::{CopyLabel, TrashSelector};
 
@@ -92,6 +92,20 @@ impl LocalVolumes {
                 }
             }
             Ok(slot)
+        })
+        .await
+    }
+
+    /// Gives the volume's data, if it has any, a name that no PersistentVolume has, so that it stays as an orphan.
+    pub async fn set_aside(self: &Arc<Self>, volume: &NodeVolume, now: Timestamp) -> Result<(), Error> {
+        let handle = format!("{}{SET_ASIDE}{}", volume.handle, now.0 / 1_000_000);
+        let (path, kept) = (self.path(volume)?, self.path(&NodeVolume { handle, ..volume.clone() })?);
+        let volume = volume.clone();
+        self.run(move |this, _| {
+            let _volume = this.lock_volumes(&[&volume]);
+            let Some(found) = label::read(&path)? else { return Ok(()) };
+            this.check_unused(&volume, &path)?;
+            label::move_data(&path, &kept, Some(found))
         })
         .await
     }
