@@ -73,6 +73,8 @@ pub fn restored_image_runs(node: &Machine, restore_namespace: &dyn Fn()) {
     node.kubectl(&["delete", "namespace", "shop"]);
     fs::remove_dir_all(node.data.join("pushed-images")).expect("the blobs");
     push(node, "web:1", "newer");
+    // The deleted namespace still lists this image, and a later restore brings that namespace back.
+    push(node, "own:1", "unsaved");
     restore_namespace();
     assert_listed([REFERENCE, "shop/web:before-restore-"]);
     node.kubectl(&["run", "web", "-n=shop", "--restart=Never", "--image", REFERENCE]);
