@@ -80,10 +80,7 @@ impl VolumeWorker {
         if overwrite {
             self.check_replaceable(&volume, &options).await?;
         }
-        let repository = match &options.held_repository {
-            Some(name) => VolumeRepository::new(Arc::new(self.holder.store(name)?), &job_volume.name, &job_volume.key)?,
-            None => repository(job_volume, link)?,
-        };
+        let repository = self.source(job_volume, &options, link)?;
         let unrecorded = || DataIdentity { volume: volume.handle.clone(), created: Timestamp(0) };
         let data = content.data.clone().unwrap_or_else(unrecorded);
         let time = options.saved_at.unwrap_or_else(|| self.clock.now());
@@ -98,24 +95,10 @@ impl VolumeWorker {
                 self.stage_or_resume(&volume, &unfinished, content.disk_bytes).await?;
                 self.extract(repository, content, &staged, link).await?;
             }
-            let mut _fence = None;
-            match options.mode {
-                Some(RestoreMode::Stage) => {
-                    self.local.set_label(&staged, prepared).await?;
-                    return Ok(JobOutcome::Restored);
-                }
-                Some(RestoreMode::ReplaceInUse) => _fence = Some(self.wait_for_pods(&volume, link).await?),
-                Some(RestoreMode::Rescue(_)) => self.local.set_aside(&volume, self.clock.now()).await?,
-                None => {}
-            }
-            self.check_not_moving(&volume)?;
-            self.local.set_label(&staged, finished).await?;
-            if overwrite {
-                let request =
-                    TrashRequest { claim: options.claim, now: self.clock.now(), accepts_loss: options.accepts_loss };
-                self.local.replace(&volume, &staged, request).await?;
+            if options.mode == Some(RestoreMode::Stage) {
+                self.local.set_label(&staged, prepared).await?;
             } else {
-                self.local.install(&volume, &staged).await?;
+                self.install(&volume, finished, overwrite, options, link).await?;
             }
             JobResult::Ok(JobOutcome::Restored)
         };
@@ -127,6 +110,40 @@ impl VolumeWorker {
             self.remove(&staged).await;
         }
         restored
+    }
+
+    fn source(&self, volume: &JobVolume, options: &RestoreOptions, link: &JobLink) -> JobResult<VolumeRepository> {
+        Ok(match &options.held_repository {
+            Some(name) => VolumeRepository::new(Arc::new(self.holder.store(name)?), &volume.name, &volume.key)?,
+            None => repository(volume, link)?,
+        })
+    }
+
+    /// Makes the staged data the volume's.
+    async fn install(
+        &self,
+        volume: &NodeVolume,
+        label: CopyLabel,
+        overwrite: bool,
+        options: RestoreOptions,
+        link: &JobLink,
+    ) -> JobResult<()> {
+        let is_in_use = options.mode == Some(RestoreMode::ReplaceInUse);
+        let _fence = if is_in_use { Some(self.wait_for_pods(volume, link).await?) } else { None };
+        self.check_not_moving(volume)?;
+        if matches!(options.mode, Some(RestoreMode::Rescue(_))) {
+            self.local.set_aside(volume, self.clock.now()).await?;
+        }
+        let staged = self.local.staged_path(volume)?;
+        self.local.set_label(&staged, label).await?;
+        if overwrite {
+            let request =
+                TrashRequest { claim: options.claim, now: self.clock.now(), accepts_loss: options.accepts_loss };
+            self.local.replace(volume, &staged, request).await?;
+        } else {
+            self.local.install(volume, &staged).await?;
+        }
+        Ok(())
     }
 
     async fn check_replaceable(&self, volume: &NodeVolume, options: &RestoreOptions) -> JobResult<()> {
