@@ -81,8 +81,7 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
     wait_for_status(holder, "shoal volume rescue --node a");
     let refusal = holder.try_shoal(&["leave", &holder.name]).expect_err("the node must stay");
     assert!(refusal.contains("no live majority"), "{refusal}");
-    let refusal = holder.local(&["down", "--purge"]).expect_err("nobody has confirmed it");
-    assert!(refusal.contains("which may be their last") && refusal.contains(&volume), "{refusal}");
+    refuses_a_purge(holder, &volume);
     let refusal = rescue(holder, &[]).expect_err("nobody has confirmed it");
     assert!(refusal.contains("--yes") && refusal.contains("switched off"), "{refusal}");
     let generation = holder.field("statefulset/db", ".metadata.generation");
@@ -116,6 +115,14 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
         kept.iter().map(|path| fs::read_to_string(path.join("table")).expect("the file")).collect::<Vec<_>>(),
         ["newer"]
     );
+}
+
+/// A purge leaves a separate file system alone, and then needs no confirmation.
+fn refuses_a_purge(holder: &Machine, volume: &str) {
+    if crate::disks::mount_points(&holder.data).is_empty() {
+        let refusal = holder.local(&["down", "--purge"]).expect_err("nobody has confirmed it");
+        assert!(refusal.contains("which may be their last") && refusal.contains(volume), "{refusal}");
+    }
 }
 
 fn copies(api: &Machine, kind: &str) -> Result<Vec<Value>, String> {
