@@ -113,6 +113,12 @@ impl CopyState {
             // One failure that is repeated soon, as after a restart of a node, needs no attention.
             return attempt.problem.clone().filter(|_| attempt.failures > 1 || attempt.next > view.now + GRACE);
         }
+        if due > view.now + GRACE && self.current(view, name, volume).is_none() {
+            let time = due.rfc3339();
+            return Some(format!(
+                "the last one was lost, and the next waits until {time} to limit the freezes of its pod"
+            ));
+        }
         let is_running =
             self.running.keys().any(|task| matches!(task, CopyTask::Copy { volume, .. } if volume == name));
         if is_running || view.now.since(due.max(self.since?)) <= GRACE {

@@ -72,6 +72,8 @@ impl CopyState {
         Some(match (attempt, copy) {
             (Some(attempt), _) if attempt.failures > 0 => attempt.next,
             (Some(attempt), Some(_)) => attempt.next,
+            // A holder that loses its copies, or a survey that keeps failing, must not keep the pod frozen.
+            (Some(attempt), None) => attempt.earliest,
             // A time in the future, after the clock was set back, must not suspend the copies.
             (None, Some((_, copy))) if copy.time() <= view.now => copy.time() + copy.interval,
             _ => (volume.created + FIRST_DELAY).min(view.now + FIRST_DELAY),

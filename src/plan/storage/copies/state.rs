@@ -111,6 +111,8 @@ pub struct HeldCopy {
 #[derive(Debug, Clone, Default)]
 pub struct CopyAttempt {
     pub next: Timestamp,
+    /// After a success: when it may be repeated if its copy is not known to exist.
+    pub earliest: Timestamp,
     pub failures: u32,
     pub problem: Option<String>,
     /// The holders that had no room for it since its last copy.
@@ -203,7 +205,8 @@ impl CopyState {
         for volume in volumes {
             let attempt = self.attempts.entry(volume.clone()).or_default();
             let Some(failure) = failure else {
-                *attempt = CopyAttempt { next: began + cost.interval(), ..CopyAttempt::default() };
+                let earliest = began + cost.took + RETRY.first.max(cost.least_pause(false));
+                *attempt = CopyAttempt { next: began + cost.interval(), earliest, ..CopyAttempt::default() };
                 continue;
             };
             // The attempt after a single interruption continues where that one ended.
@@ -225,6 +228,8 @@ impl CopyState {
                 (disk.prune_after, disk.check_after) = (now + MIN_INTERVAL, Some(now));
             } else {
                 disk.refused.clear();
+                // If the survey after it fails, the same pruning would seem due at once.
+                disk.prune_after = now + RETRY.first;
             }
         }
     }

@@ -183,7 +183,20 @@ fn damaged_copy_does_not_count_and_is_replaced() {
     assert_eq!(cluster.state.report(&cluster.view).copied, 0);
     assert_eq!(cluster.wait(0), drop_from("c"));
     cluster.disk("c").copies.clear();
-    assert_eq!(cluster.wait(0), copy_to("c"));
+    assert_eq!(cluster.wait(1), copy_to("c"));
+}
+
+#[test]
+fn copy_that_is_not_found_afterwards_is_repeated_within_the_budget_for_freezes() {
+    for (frozen_millis, minutes, problems) in [(0, 1, 0), (600, 100, 1)] {
+        let mut cluster = Cluster::new();
+        cluster.wait(1);
+        cluster.copy("c", CopyCost { took: Duration::ZERO, frozen_for: Duration::from_millis(frozen_millis) });
+        cluster.disk("c").copies.clear();
+        assert_eq!((cluster.wait(0), cluster.problems().len()), (None, problems));
+        assert_eq!(cluster.wait(minutes - 1), None);
+        assert_eq!(cluster.wait(1), copy_to("c"));
+    }
 }
 
 #[test]
