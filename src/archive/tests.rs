@@ -1,6 +1,7 @@
 //! Backups and restores through real jobs, with faults. `peers` has the tests against restic and SeaweedFS.
 
 mod exactness;
+mod held;
 mod late_threads;
 mod peers;
 mod resume;

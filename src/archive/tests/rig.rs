@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,12 +18,14 @@ use crate::coordinator::{BackupCoordinator, BackupOrder, HostedVolume, VolumeHos
 use crate::directory::DirectoryStore;
 use crate::error::Error;
 use crate::files::{ByteRange, FileStore};
+use crate::generated_key::GeneratedKey;
 use crate::job::{JobOutcome, JobStream, JobVolume, VolumeJob};
 use crate::manifest::BackupManifest;
+use crate::remote::{RemoteStore, serve_store};
 use crate::repository::BackupRepository;
 use crate::source::VolumeCapture;
 use crate::volume::VolumeRepository;
-use crate::worker::{JobLink, serve_job};
+use crate::worker::{JobLink, receive_job, serve_job};
 use shoal_model::Timestamp;
 
 pub const PASSPHRASE: &str = "correct horse";
@@ -62,6 +64,24 @@ impl Rig {
             read_bytes: Arc::default(),
             runtime: Runtime::new().unwrap(),
         }
+    }
+
+    /// With a repository of automatic copies in `repo`, which a holder serves until `is_full` is set.
+    pub fn held(key: &GeneratedKey, is_full: Arc<AtomicBool>) -> Self {
+        let (dir, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
+        let (near, mut far) = tokio::io::duplex(1 << 20);
+        let files = Arc::new(DirectoryStore(dir.path().join("repo")));
+        let admit =
+            move |_| if is_full.load(Ordering::Relaxed) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
+        runtime.spawn(async move {
+            receive_job(&mut far).await.unwrap();
+            serve_store(Box::new(far), files, Arc::new(admit)).await;
+        });
+        let job = VolumeJob::Hold { repository: key.repository_name(), is_pruning: false };
+        let store = runtime.block_on(RemoteStore::open("holder", Box::new(near), &job)).unwrap();
+        let repository = Arc::new(BackupRepository::held(Arc::new(store), key).unwrap());
+        repository.prepare_held().unwrap();
+        Self { dir, repository, clock_offset: jiff::SignedDuration::from_hours(1), read_bytes: Arc::default(), runtime }
     }
 
     pub fn path(&self, relative: &str) -> PathBuf {
