@@ -82,7 +82,7 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
     let refusal = holder.try_shoal(&["leave", &holder.name]).expect_err("the node must stay");
     assert!(refusal.contains("no live majority"), "{refusal}");
     refuses_a_purge(holder, &volume);
-    let refusal = rescue(holder, &[]).expect_err("nobody has confirmed it");
+    let refusal = rescue(holder, &[]).expect_err("it needs --yes");
     assert!(refusal.contains("--yes") && refusal.contains("switched off"), "{refusal}");
     let generation = holder.field("statefulset/db", ".metadata.generation");
     let printed = rescue(holder, &["--yes"]).expect("a rescue");
@@ -120,7 +120,7 @@ fn automatic_copy_restores_a_claim_and_rescues_a_dead_node() {
 /// A purge leaves a separate file system alone, and then needs no confirmation.
 fn refuses_a_purge(holder: &Machine, volume: &str) {
     if crate::disks::mount_points(&holder.data).is_empty() {
-        let refusal = holder.local(&["down", "--purge"]).expect_err("nobody has confirmed it");
+        let refusal = holder.local(&["down", "--purge"]).expect_err("it needs --yes");
         assert!(refusal.contains("which may be their last") && refusal.contains(volume), "{refusal}");
     }
 }

@@ -72,7 +72,18 @@ pub struct VolumeCopiesFlags {
     /// List the copies of all namespaces even if --namespace is given
     #[arg(short = 'A', long, conflicts_with = "claim")]
     pub all_namespaces: bool,
-    /// Read this repository's backups from the repository instead of the cluster's index
+    /// A repository and its secrets
+    #[command(flatten)]
+    pub source: RepositoryFlags,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
+    pub output: Option<String>,
+}
+
+/// The repository that a command reads.
+#[derive(Debug, Args)]
+pub struct RepositoryFlags {
+    /// Read the backups in this repository
     #[arg(long, value_name = "REPOSITORY", requires = "passphrase_file")]
     pub repository: Option<PathBuf>,
     /// File whose first line is the repository's passphrase
@@ -81,9 +92,6 @@ pub struct VolumeCopiesFlags {
     /// How to reach a bucket
     #[command(flatten)]
     pub s3: S3Flags,
-    /// Output format
-    #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
-    pub output: Option<String>,
 }
 
 /// Flags of `shoal volume rescue` and `shoal volume restore`.
@@ -112,15 +120,9 @@ pub struct VolumeRestoreFlags {
     /// Proceed even if the trash cannot hold the current data, which is then lost
     #[arg(long)]
     pub accept_data_loss: bool,
-    /// Take the data from this repository instead of an automatic copy
-    #[arg(long, value_name = "REPOSITORY", requires = "passphrase_file")]
-    pub repository: Option<PathBuf>,
-    /// File whose first line is the repository's passphrase
-    #[arg(long, value_name = "FILE", requires = "repository")]
-    pub passphrase_file: Option<PathBuf>,
-    /// How to reach a bucket
+    /// A repository and its secrets
     #[command(flatten)]
-    pub s3: S3Flags,
+    pub source: RepositoryFlags,
     /// Whether to ask, and the output
     #[command(flatten)]
     pub options: RescueOptions,

@@ -143,8 +143,9 @@ impl CopyFilter {
 
 async fn read_backups(session: &Session, flags: &VolumeCopiesFlags) -> Result<BackupIndex, Failure> {
     let mut index = backup_record::read(session).await?;
-    if let Some(path) = &flags.repository {
-        let (location, secrets) = read_repository_flags(path, flags.passphrase_file.as_deref(), &flags.s3)?;
+    if let Some(path) = &flags.source.repository {
+        let (location, secrets) =
+            read_repository_flags(path, flags.source.passphrase_file.as_deref(), &flags.source.s3)?;
         let key = index_key(&location.to_string());
         let listing = blocking(move || BackupRepository::open(&location, &secrets, false)?.list()).await?;
         listing.unreadable.iter().for_each(|problem| eprintln!("warning: {problem}"));

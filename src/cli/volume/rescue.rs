@@ -48,8 +48,8 @@ pub(super) async fn restore(session: &Session, name: &str, flags: &VolumeRestore
         accept_data_loss: flags.accept_data_loss,
         step: RescueStep::Plan,
     };
-    let Some(path) = &flags.repository else { return restore_copies(session, request, &flags.options).await };
-    let (location, secrets) = read_repository_flags(path, flags.passphrase_file.as_deref(), &flags.s3)?;
+    let Some(path) = &flags.source.repository else { return restore_copies(session, request, &flags.options).await };
+    let (location, secrets) = read_repository_flags(path, flags.source.passphrase_file.as_deref(), &flags.source.s3)?;
     let open = move || {
         let repository = BackupRepository::open(&location, &secrets, false)?;
         Ok((repository.lease_for_reading(), repository.list()?, Arc::new(repository)))

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use futures::TryStreamExt as _;
 use tokio::time::Instant;
 
 use super::record;
@@ -23,7 +21,6 @@ use shoal_model::{Backoff, ObjectKey, Timestamp};
 use shoal_plan::cluster::backups::{BackupFailure, BackupHistory, BackupRecord};
 use shoal_plan::cluster::backups::{REPOSITORY_CONFIG_MAP, REPOSITORY_SECRET};
 use shoal_plan::cluster::restore;
-use shoal_store::backup::{Head, chunks};
 use shoal_world::tick;
 use shoal_world::wall_timer::WallTimer;
 
@@ -160,10 +157,7 @@ impl RepositorySchedule<'_> {
         let store = self.writer.store();
         // A deposed leader would write stale objects.
         store.barrier().await.map_err(std::io::Error::other)?;
-        let cluster = self.live.bundle().signing().to_string();
-        let release = env!("CARGO_PKG_VERSION").into();
-        let head = Head { cluster, revision: store.revision().0, time: now.rfc3339(), release };
-        let objects = Bytes::from(chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat());
+        let objects = volumes::read_objects(store, self.live, now).await?;
         let every_micros = i64::try_from(self.settings.every.as_micros()).unwrap_or(i64::MAX);
         let retry_since = self.has_failed().then_some(Timestamp(now.0.saturating_sub(every_micros)));
         volumes::back_up(self.writer, repository, &self.settings.repository, objects, now, true, retry_since).await

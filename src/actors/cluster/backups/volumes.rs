@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -14,10 +15,12 @@ use shoal_archive::{Expiry, OmittedVolume, VolumeHosts, expired};
 use shoal_kube::json::{is_true, list, text};
 use shoal_kube::object::Object;
 use shoal_kube::resource::id;
+use shoal_mesh::identity::LiveIdentity;
 use shoal_model::{CollectTree as _, ResourceId, Revision, Timestamp, json_text};
 use shoal_plan::cluster::restore::{is_mark, mapping};
 use shoal_procedure::image_catalog::{self, ImageCatalog};
-use shoal_store::backup::{self, BackupReader};
+use shoal_store::Store;
+use shoal_store::backup::{self, BackupReader, Head};
 use shoal_world::task::spawn_blocking;
 
 /// The error for a location that had backups, and now has no repository or another one.
@@ -249,6 +252,17 @@ pub async fn back_up(
         let _ = blocking(move || repository.prune(|_| Expiry::default())).await;
     }
     result
+}
+
+/// The objects of the local replica, as a repository stores them.
+pub(crate) async fn read_objects(store: &Store, live: &LiveIdentity, time: Timestamp) -> io::Result<Bytes> {
+    let head = Head {
+        cluster: live.bundle().signing().to_string(),
+        revision: store.revision().0,
+        time: time.rfc3339(),
+        release: env!("CARGO_PKG_VERSION").into(),
+    };
+    Ok(backup::chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat().into())
 }
 
 /// Deletes the backups and the versions of volumes that `current` displaces.

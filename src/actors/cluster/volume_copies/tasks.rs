@@ -3,19 +3,16 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use bytes::Bytes;
-use futures::TryStreamExt as _;
 use tokio::time::Instant;
 
 use super::holders::CopyHolders;
-use crate::cluster::backups::volumes::blocking;
+use crate::cluster::backups::volumes::{blocking, read_objects};
 use crate::cluster::cluster_config::ClusterConfig;
 use shoal_archive::{BackupCoordinator, BackupManifest, CopyNote, Error, HostedVolume, JobOutcome, JobVolume};
 use shoal_archive::{OmittedVolume, VolumeHosts as _, VolumeJob, VolumeKey, VolumeScan, expired_copies, request_job};
 use shoal_controllers::storage::moves::rescue;
 use shoal_model::Timestamp;
 use shoal_plan::storage::copies::state::{CopyCost, CopyFailure, CopyTask, CopyView, LiveVolume};
-use shoal_store::backup::{Head, chunks};
 
 const NO_ROOM_REMEDY: &str = "free or add disk space, add a node, schedule backups with `shoal backup schedule`, or \
     annotate the claim with shoal.dev/backup=false";
@@ -112,7 +109,9 @@ impl GroupCopy<'_> {
                 let note = CopyNote { stamp, interval_seconds: self.cost.interval().as_secs() };
                 manifest.copies.insert(volume.name.clone(), note);
             }
-            coordinator.add(manifest, self.objects().await?).await
+            // With the objects, a holder's disk is enough for `shoal restore` after the loss of all replicas.
+            let objects = read_objects(self.holders.writer.store(), &self.holders.live, self.began).await?;
+            coordinator.add(manifest, objects).await
         };
         let result = added.await;
         coordinator.release().await;
@@ -175,18 +174,6 @@ impl GroupCopy<'_> {
             skipped: self.view.volumes.iter().map(omitted).collect(),
             ..BackupManifest::default()
         }
-    }
-
-    /// With the objects, a holder's disk is enough for `shoal restore` after the loss of all replicas.
-    async fn objects(&self) -> io::Result<Bytes> {
-        let store = self.holders.writer.store();
-        let head = Head {
-            cluster: self.holders.live.bundle().signing().to_string(),
-            revision: store.revision().0,
-            time: self.began.rfc3339(),
-            release: env!("CARGO_PKG_VERSION").into(),
-        };
-        Ok(chunks(store.clone(), &head).try_collect::<Vec<_>>().await?.concat().into())
     }
 
     async fn record(self, volume: &str, error: Option<Error>) {
